@@ -32,7 +32,7 @@ def version() -> None:
 
 @command()
 def upgrade() -> None:
-    """Raise the cluster's metadata version, which allows the new release's kinds of metadata, such as users and ACLs.
+    """Raise the cluster's metadata version, which allows the features of the new release, such as transactions.
 
     Do this when all nodes run the new release and you are content with it: there is no way back, since the release
     before cannot read the new metadata. Clients notice nothing.

@@ -35,6 +35,7 @@ from metadata.commands import (
     SetAccessControl,
     SetMetadataVersion,
     SetReplicationThrottle,
+    SetTransactionVersion,
     UnfenceBroker,
     UnregisterBroker,
 )
@@ -42,6 +43,9 @@ from metadata.delta import NOTHING, Delta
 from metadata.image import ACCESS_METADATA_VERSION, CommandId, Image
 from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
+
+INITIAL_TRANSACTION_VERSION: Final = 2
+"""The level that a cluster gets with metadata version 3. Later releases keep it: they apply the same entries."""
 
 
 def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
@@ -110,7 +114,19 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
         )  # a cluster in use stays open until its operator closes it
         access = structs.replace(access, secret=command.secret, control=control)
     after = structs.replace(image, cluster_metadata_version=command.version, access=access)
-    delta = Delta(metadata_version_changed=True, access_changed=access is not image.access)
+    if after.has_transactions and not image.has_transactions:
+        after = structs.replace(after, transaction_version=INITIAL_TRANSACTION_VERSION)
+    delta = Delta(
+        metadata_version_changed=True,
+        access_changed=access is not image.access,
+        transaction_version_changed=after.transaction_version != image.transaction_version,
+    )
+    return ApplyResult(after, delta, Done(index=index))
+
+
+def _set_transaction_version(image: Image, index: int, command: SetTransactionVersion) -> ApplyResult:
+    after = structs.replace(image, transaction_version=command.version)
+    delta = Delta(transaction_version_changed=command.version != image.transaction_version)
     return ApplyResult(after, delta, Done(index=index))
 
 
@@ -147,4 +163,5 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     AlterAcls: access_entries.alter_acls,
     AlterClientQuotas: access_entries.alter_client_quotas,
     SetAccessControl: access_entries.set_access_control,
+    SetTransactionVersion: _set_transaction_version,
 }

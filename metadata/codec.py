@@ -47,6 +47,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     broker_configs: dict[bounds.OptionalBrokerIdField, Configs] = {}
     access: StoredAccess | UnsetType = UNSET
     """Left out before metadata version 2, since older nodes refuse a snapshot with unknown fields."""
+    transaction_version: bounds.VersionField | UnsetType = UNSET
+    """Left out before metadata version 3."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -127,6 +129,7 @@ def encode_snapshot(image: Image) -> bytes:
             replication_throttle_bytes_per_s=image.replication_throttle_bytes_per_s,
             broker_configs=dict(image.broker_configs),
             access=StoredAccess.of(image.access) if image.access.secret else UNSET,
+            transaction_version=image.transaction_version if image.has_transactions else UNSET,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -157,6 +160,7 @@ def decode_snapshot(data: bytes) -> Image:
         replication_throttle_bytes_per_s=parts.replication_throttle_bytes_per_s,
         broker_configs=parts.broker_configs,
         access=parts.access.state() if isinstance(parts.access, StoredAccess) else NO_ACCESS_STATE,
+        transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
     )
 
 

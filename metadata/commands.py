@@ -248,6 +248,12 @@ class SetAccessControl(_Command, frozen=True, kw_only=True):
     control: AccessControl
 
 
+class SetTransactionVersion(_Command, frozen=True, kw_only=True):
+    """Raise or lower the feature `transaction.version`."""
+
+    version: bounds.VersionField
+
+
 Command: TypeAlias = (
     RegisterBroker
     | UnregisterBroker
@@ -267,6 +273,7 @@ Command: TypeAlias = (
     | AlterAcls
     | AlterClientQuotas
     | SetAccessControl
+    | SetTransactionVersion
 )
 
 COMMAND_VERSIONS: Final[Mapping[type[Struct], int]] = {
@@ -288,6 +295,7 @@ COMMAND_VERSIONS: Final[Mapping[type[Struct], int]] = {
     AlterAcls: 2,
     AlterClientQuotas: 2,
     SetAccessControl: 2,
+    SetTransactionVersion: 3,
 }
 """The lowest cluster_metadata_version that allows a command: with a lower one some node might not know it."""
 

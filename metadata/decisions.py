@@ -54,10 +54,11 @@ from metadata.requests import (
     SetAccessControlRequest,
     SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
+    SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
 from metadata.topic_names import check_name, check_name_is_free, check_not_internal
-from metadata.versions import decide_version
+from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
 DecidedRequest = (
@@ -78,6 +79,7 @@ DecidedRequest = (
     | AlterAclsRequest
     | AlterClientQuotasRequest
     | SetAccessControlRequest
+    | SetTransactionVersionRequest
 )
 USE_DEFAULT: Final = -1
 """Kafka's value for a count that the broker chooses."""
@@ -100,6 +102,8 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
             return _unregister(request, context.image)
         case SetMetadataVersionRequest():
             return decide_version(request, context.image, secret=context.new_id.bytes)
+        case SetTransactionVersionRequest():
+            return decide_transaction_version(request, context.image)
         case LostReplicasRequest():
             return _lost_replicas(request, context)
         case AlterPartitionRequest():

@@ -32,6 +32,7 @@ class Delta(Struct, frozen=True, kw_only=True):
     replication_throttle_changed: bool = False
     broker_configs_changed: bool = False
     access_changed: bool = False
+    transaction_version_changed: bool = False
 
     @property
     def is_empty(self) -> bool:
@@ -62,6 +63,7 @@ class Delta(Struct, frozen=True, kw_only=True):
             replication_throttle_changed=self.replication_throttle_changed or later.replication_throttle_changed,
             broker_configs_changed=self.broker_configs_changed or later.broker_configs_changed,
             access_changed=self.access_changed or later.access_changed,
+            transaction_version_changed=self.transaction_version_changed or later.transaction_version_changed,
         )
 
     @classmethod
@@ -86,6 +88,7 @@ class Delta(Struct, frozen=True, kw_only=True):
             ),
             broker_configs_changed=before.broker_configs != after.broker_configs,
             access_changed=before.access != after.access,
+            transaction_version_changed=before.transaction_version != after.transaction_version,
         )
 
 

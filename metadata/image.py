@@ -19,7 +19,10 @@ from metadata.answers import Answer, AnswerWindow, OutcomeUnknownAnswer
 FIRST_METADATA_VERSION = 1
 ACCESS_METADATA_VERSION = 2
 """From this version on a cluster has users, ACLs and quotas."""
-LATEST_METADATA_VERSION = 2
+TRANSACTIONS_METADATA_VERSION = 3
+"""From this version on every node knows transactions and their markers."""
+LATEST_METADATA_VERSION = 3
+LATEST_TRANSACTION_VERSION = 2
 
 BrokerIds = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 DirectoryIds = Annotated[tuple[UUID, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
@@ -159,6 +162,9 @@ class Image(Struct, frozen=True, kw_only=True):
     """Dynamic settings by broker id or `CLUSTER_WIDE` (`metadata.broker_settings`); no value is empty."""
     access: AccessState = NO_ACCESS_STATE
     """Who may do what."""
+    transaction_version: int = 0
+    """The level of Kafka's feature `transaction.version`; 0 before metadata version 3. At level 2 clients get a new
+    epoch with every transaction and do not announce its partitions (KIP-890)."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -179,6 +185,7 @@ class Image(Struct, frozen=True, kw_only=True):
         replication_throttle_bytes_per_s: int | None = None,
         broker_configs: Mapping[int, Configs] | None = None,
         access: AccessState = NO_ACCESS_STATE,
+        transaction_version: int = 0,
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -195,7 +202,13 @@ class Image(Struct, frozen=True, kw_only=True):
             replication_throttle_bytes_per_s=replication_throttle_bytes_per_s,
             broker_configs=broker_configs or {},
             access=access,
+            transaction_version=transaction_version,
         )
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether transactions are allowed: no node that would misread a marker is in the cluster, or can join it."""
+        return self.cluster_metadata_version >= TRANSACTIONS_METADATA_VERSION
 
     def topic(self, name: str) -> Topic | None:
         """The topic by name, or None."""

@@ -101,6 +101,12 @@ class SetMetadataVersionRequest(_Request, frozen=True, kw_only=True):
     version: bounds.SignedInt32Field
 
 
+class SetTransactionVersionRequest(_Request, frozen=True, kw_only=True):
+    """Raise or lower the feature `transaction.version`."""
+
+    version: bounds.SignedInt32Field
+
+
 class RegistrationRequest(_Request, frozen=True, kw_only=True):
     """Register a broker that has started and recovered its log directories.
 
@@ -299,6 +305,7 @@ AdminRequest: TypeAlias = (
     | AlterAclsRequest
     | AlterClientQuotasRequest
     | SetAccessControlRequest
+    | SetTransactionVersionRequest
     | RegistrationRequest
     | Heartbeat
 )

@@ -10,8 +10,15 @@ from typing import Final, TypeVar
 from msgspec import structs
 
 from metadata.answers import AdminAnswer, Done, Refused
-from metadata.commands import COMMAND_VERSIONS, Command, SetMetadataVersion
-from metadata.image import ACCESS_METADATA_VERSION, FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, Image
+from metadata.commands import COMMAND_VERSIONS, Command, SetMetadataVersion, SetTransactionVersion
+from metadata.image import (
+    ACCESS_METADATA_VERSION,
+    FIRST_METADATA_VERSION,
+    LATEST_METADATA_VERSION,
+    LATEST_TRANSACTION_VERSION,
+    TRANSACTIONS_METADATA_VERSION,
+    Image,
+)
 from metadata.requests import (
     AdminRequest,
     AlterAclsRequest,
@@ -19,6 +26,7 @@ from metadata.requests import (
     AlterUserRequest,
     SetAccessControlRequest,
     SetMetadataVersionRequest,
+    SetTransactionVersionRequest,
 )
 from wire.errors import ErrorCode, RefusedError
 
@@ -27,6 +35,7 @@ REQUEST_VERSIONS: Final[Mapping[type, int]] = {
     AlterAclsRequest: ACCESS_METADATA_VERSION,
     AlterClientQuotasRequest: ACCESS_METADATA_VERSION,
     SetAccessControlRequest: ACCESS_METADATA_VERSION,
+    SetTransactionVersionRequest: TRANSACTIONS_METADATA_VERSION,
 }
 """The requests that a controller of the first version cannot read, with the version of those that can."""
 
@@ -34,7 +43,7 @@ FIRST_ERROR_CODES: Final = frozenset(
     {*range(-1, 29), 31, 32, *range(35, 48), 56, 57, 59, *range(68, 73), *range(74, 88), 89, 95, *range(100, 105), 106}
     | {107, 114, 115}
 )
-"""A node of the first version stops when it reads any other error code."""
+"""A node of the first version stops when it reads any other error code. Later ones take it for an unknown error."""
 
 _Answer = TypeVar("_Answer", bound=AdminAnswer)
 
@@ -54,6 +63,12 @@ def check_command(image: Image, command: Command) -> None:
     """Refuse a command that some node of the cluster might not know, before it gets into the log."""
     if image.cluster_metadata_version < COMMAND_VERSIONS[type(command)]:
         raise _needs(image, COMMAND_VERSIONS[type(command)])
+
+
+def check_transactions(image: Image) -> None:
+    """Refuse a transaction (UNSUPPORTED_VERSION) while some node of the cluster might misread its markers."""
+    if not image.has_transactions:
+        raise _needs(image, TRANSACTIONS_METADATA_VERSION, "a transaction")
 
 
 def check_controller(image: Image, request: AdminRequest, controller_id: int) -> None:
@@ -102,12 +117,24 @@ def raise_version(image: Image, version: int, *, secret: bytes) -> SetMetadataVe
     return SetMetadataVersion(expected_version=expected, version=version, secret=secret)
 
 
-def _needs(image: Image, needed: int) -> RefusedError:
+def decide_transaction_version(request: SetTransactionVersionRequest, image: Image) -> Command | AdminAnswer:
+    """The command that sets `transaction.version`, or the answer if it has that level. Nodes serve every level."""
+    if request.version == image.transaction_version:
+        return Done(index=image.applied_index)
+    if not 0 <= request.version <= LATEST_TRANSACTION_VERSION:
+        raise RefusedError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"transaction.version {request.version} must be from 0 to {LATEST_TRANSACTION_VERSION}",
+        )
+    return SetTransactionVersion(version=request.version)
+
+
+def _needs(image: Image, needed: int, subject: str = "this") -> RefusedError:
     behind = _brokers_behind(image, needed)
     first = f"upgrade {behind}, then " if behind else ""
     return RefusedError(
         ErrorCode.UNSUPPORTED_VERSION,
-        f"this needs metadata version {needed}, and the cluster is at {image.cluster_metadata_version}: {first}"
+        f"{subject} needs metadata version {needed}, and the cluster is at {image.cluster_metadata_version}: {first}"
         "run `kraft cluster upgrade`",
     )
 

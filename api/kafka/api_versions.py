@@ -8,7 +8,7 @@ import re
 from typing import Final, Protocol
 
 from api.kafka.context import ListenerContext
-from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION
+from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, LATEST_TRANSACTION_VERSION
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import (
@@ -23,9 +23,11 @@ from wire.messages.headers import RequestHeader
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 METADATA_FEATURE: Final = "kraft.metadata.version"
 """The cluster's metadata version. Kafka's `metadata.version` has other levels, which its tools know by name."""
+TRANSACTION_FEATURE: Final = "transaction.version"
 SUPPORTED_FEATURES: Final = (
     SupportedFeatureKey(METADATA_FEATURE, FIRST_METADATA_VERSION, LATEST_METADATA_VERSION),
     SupportedFeatureKey("kraft.version", 0, 0),
+    SupportedFeatureKey(TRANSACTION_FEATURE, 0, LATEST_TRANSACTION_VERSION),
 )
 WHO_SINCE: Final = 3
 LEVEL_0_SINCE: Final = 4
@@ -45,14 +47,14 @@ def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
     caller.client_software = " ".join(who)
     image = caller.listener.context.node.image
-    level = image.cluster_metadata_version
+    levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
     return ApiVersionsResponse(
         api_keys=_keys(caller),
         supported_features=[
             feature for feature in SUPPORTED_FEATURES if feature.min_version or header.api_version >= LEVEL_0_SINCE
         ],
         finalized_features_epoch=image.applied_index,
-        finalized_features=[FinalizedFeatureKey(METADATA_FEATURE, level, level)],
+        finalized_features=[FinalizedFeatureKey(name, level, level) for name, level in levels.items() if level],
     )
 
 

@@ -28,6 +28,7 @@ from metadata.requests import (
     SetAccessControlRequest,
     SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
+    SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
 from wire.errors import RefusedError
@@ -125,5 +126,6 @@ _CHANGES: Final[Mapping[type, Callable[[Any], Fields]]] = {
     AlterUserRequest: lambda it: {"change": "set credentials" if it.credentials else "delete user", "name": it.name},
     AlterAclsRequest: _alter_acls,
     AlterClientQuotasRequest: _alter_quotas,
+    SetTransactionVersionRequest: lambda it: {"change": "set transaction version", "version": it.version},
     SetAccessControlRequest: lambda it: {"change": "set access control", "control": it.control.value},
 }  # fmt: skip

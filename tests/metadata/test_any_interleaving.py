@@ -37,6 +37,7 @@ from metadata.requests import (
     RegistrationRequest,
     SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
+    SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
 from tests.metadata.holders import Holders
@@ -257,9 +258,13 @@ class MetadataMachine(RuleBasedStateMachine):
     def throttle(self, controller, bytes_per_s):
         self.requested(controller, SetReplicationThrottleRequest(bytes_per_s=bytes_per_s))
 
-    @rule(controller=CONTROLLERS)
-    def upgrade(self, controller):
-        self.requested(controller, SetMetadataVersionRequest(version=2))
+    @rule(controller=CONTROLLERS, version=st.integers(2, 3))
+    def upgrade(self, controller, version):
+        self.requested(controller, SetMetadataVersionRequest(version=version))
+
+    @rule(controller=CONTROLLERS, version=st.integers(0, 2))
+    def set_transaction_version(self, controller, version):
+        self.requested(controller, SetTransactionVersionRequest(version=version))
 
     @rule(controller=CONTROLLERS, changes=CREDENTIALS, exists=st.none() | st.booleans(), replaces=st.booleans())
     def alter_user(self, controller, changes, exists, replaces):
@@ -304,6 +309,7 @@ class MetadataMachine(RuleBasedStateMachine):
             next_producer_id=after.next_producer_id,
             replication_throttle_bytes_per_s=after.replication_throttle_bytes_per_s,
             access=after.access,
+            transaction_version=after.transaction_version,
         )
         assert rebuilt == after
         self.judge_access(after)

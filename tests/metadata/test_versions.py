@@ -18,8 +18,9 @@ from metadata.requests import (
     AlterUserRequest,
     SetAccessControlRequest,
     SetMetadataVersionRequest,
+    SetTransactionVersionRequest,
 )
-from metadata.versions import FIRST_ERROR_CODES, REQUEST_VERSIONS, readable_answer
+from metadata.versions import FIRST_ERROR_CODES, REQUEST_VERSIONS, check_transactions, readable_answer
 from tests.metadata.world import CLUSTER_ID, World, an_id
 from wire.errors import ErrorCode, RefusedError
 
@@ -84,8 +85,8 @@ def test_the_version_only_rises_and_only_from_where_it_was_seen():
 
 def test_a_version_that_some_broker_does_not_support_is_refused_with_its_name():
     world = World(brokers=2)
-    refused = world.propose(SetMetadataVersion(expected_version=1, version=3))
-    assert "brokers [1, 2] do not support metadata version 3" in refused.message
+    refused = world.propose(SetMetadataVersion(expected_version=1, version=4))
+    assert "brokers [1, 2] do not support metadata version 4" in refused.message
 
 
 def test_an_old_program_can_not_join_a_newer_cluster():
@@ -100,7 +101,7 @@ def test_an_old_program_can_not_join_a_newer_cluster():
 def test_setting_the_current_version_changes_nothing():
     world = World(brokers=1)
     assert Done(index=world.image.applied_index) == world.ask(SetMetadataVersionRequest(version=1))
-    with pytest.raises(RefusedError, match="must be from 1 to 2"):
+    with pytest.raises(RefusedError, match="must be from 1 to 3"):
         world.ask(SetMetadataVersionRequest(version=9))
 
 
@@ -144,6 +145,42 @@ def test_an_old_node_can_read_the_snapshot_until_the_version_rises():
     assert FIRST_SNAPSHOT.split() == fields(world.image)
     world.ask(SetMetadataVersionRequest(version=2))
     assert [*FIRST_SNAPSHOT.split(), "access"] == fields(world.image)
+    world.ask(SetMetadataVersionRequest(version=3))
+    assert [*FIRST_SNAPSHOT.split(), "access", "transaction_version"] == fields(world.image)
+
+
+@pytest.mark.parametrize("older", [1, 2])
+def test_transactions_begin_when_no_older_node_is_left_or_can_join(older):
+    world = World(brokers=2, releases={2: older})
+    world.ask(SetMetadataVersionRequest(version=older))
+    advice = f"needs metadata version 3, and the cluster is at {older}: upgrade broker 2, then run `kraft cluster"
+    with pytest.raises(RefusedError, match=advice):
+        check_transactions(world.image)
+    with pytest.raises(RefusedError, match=advice):
+        world.ask(SetTransactionVersionRequest(version=1))
+    with pytest.raises(RefusedError, match="broker 2 cannot read metadata version 3"):
+        world.ask(SetMetadataVersionRequest(version=3))
+    assert (False, 0) == (world.image.has_transactions, world.image.transaction_version)
+    world.releases = {}
+    world.start(2, incarnation=2)
+    secret = world.image.access.secret
+    world.ask(SetMetadataVersionRequest(version=3))
+    check_transactions(world.image)
+    assert (2, older == 2) == (world.image.transaction_version, secret == world.image.access.secret)
+    world.releases = {2: older}
+    assert "run a newer version" in world.register(2, incarnation=3).message
+
+
+def test_the_transaction_version_falls_and_rises_and_survives_a_snapshot():
+    world = World(brokers=1)
+    world.upgrade()
+    for level in (0, 1, 2, 2):
+        assert isinstance(world.ask(SetTransactionVersionRequest(version=level)), Done)
+        world.restore()
+        assert (True, level) == (world.image.has_transactions, world.image.transaction_version)
+    for level in (-1, 3):
+        with pytest.raises(RefusedError, match="must be from 0 to 2"):
+            world.ask(SetTransactionVersionRequest(version=level))
 
 
 def test_an_old_node_can_read_every_refusal():

@@ -1,23 +1,34 @@
-"""UpdateFeatures 0-2: `kraft.metadata.version` is the cluster's metadata version, which only rises (KIP-584).
+"""UpdateFeatures 0-2: change the levels of the cluster's features (KIP-584).
 
-1: validate only. 2: one result for the whole request. `kraft.version` has the one level 0: the configuration defines
-the quorum's voters. Kafka's `metadata.version` is refused. As in Kafka, one refused update refuses the whole request.
+1: validate only. 2: one result for the whole request. `kraft.metadata.version` is the cluster's metadata version, which
+only rises. `transaction.version` rises and falls. `kraft.version` has the one level 0: the configuration defines the
+quorum's voters. Kafka's `metadata.version` is refused. As in Kafka, one refused update refuses the whole request.
 """
 
 import asyncio
+from collections.abc import Iterator
 from typing import Final
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
-from api.kafka.api_versions import METADATA_FEATURE, SUPPORTED_FEATURES
+from api.kafka.api_versions import METADATA_FEATURE, SUPPORTED_FEATURES, TRANSACTION_FEATURE
 from api.kafka.context import Caller
-from metadata.requests import SetMetadataVersionRequest
-from metadata.versions import decide_version
+from metadata.image import TRANSACTIONS_METADATA_VERSION, Image
+from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
+from metadata.versions import check_transactions, decide_version
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
-from wire.messages.update_features import UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse
+from wire.messages.update_features import (
+    FeatureUpdateKey,
+    UpdatableFeatureResult,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
 
 NO_SECRET: Final = bytes(16)
 """For a command that is not proposed."""
+UPGRADE: Final = 1
+DOWNGRADES: Final = (2, 3)
+"""The safe and the unsafe one."""
 
 
 def handle(caller: Caller, _: RequestHeader, request: UpdateFeaturesRequest) -> asyncio.Future[UpdateFeaturesResponse]:
@@ -25,13 +36,8 @@ def handle(caller: Caller, _: RequestHeader, request: UpdateFeaturesRequest) -> 
 
 
 async def _update(caller: Caller, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse:
-    call = AdminCall(caller, timeout_ms=request.timeout_ms)
-    levels = {update.feature: update.max_version_level for update in request.feature_updates}
-    failure = _unknown_level(levels)
-    if failure is None and METADATA_FEATURE in levels:
-        wanted = SetMetadataVersionRequest(version=levels[METADATA_FEATURE])
-        failure = await _raise(call, wanted, validate_only=request.validate_only)
-    if failure is not None:
+    failure = await attempt(_change_levels(AdminCall(caller, timeout_ms=request.timeout_ms), request))
+    if isinstance(failure, Failure):
         is_refused = failure.code is ErrorCode.UNSUPPORTED_VERSION
         code = ErrorCode.INVALID_UPDATE_VERSION if is_refused else failure.code
         return UpdateFeaturesResponse(error_code=code, error_message=failure.message)
@@ -39,25 +45,51 @@ async def _update(caller: Caller, request: UpdateFeaturesRequest) -> UpdateFeatu
     return UpdateFeaturesResponse(error_message=None, results=results)
 
 
-def _unknown_level(levels: dict[str, int]) -> Failure | None:
-    """Why an update is impossible in any cluster of this release."""
+async def _change_levels(call: AdminCall, request: UpdateFeaturesRequest) -> None:
+    updates = {update.feature: update for update in request.feature_updates}
+    for update in updates.values():
+        _check_level(update)
+    for change in list(_changes(updates, call.node.image)):
+        if not request.validate_only:
+            await call.ask(change)
+        elif isinstance(change, SetMetadataVersionRequest):
+            decide_version(change, call.node.image, secret=NO_SECRET)
+
+
+def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[AdminRequest]:
+    """The requests for the controller. Only the first can still be refused there."""
+    metadata_version = image.cluster_metadata_version
+    if METADATA_FEATURE in updates:
+        metadata_version = updates[METADATA_FEATURE].max_version_level
+        yield SetMetadataVersionRequest(version=metadata_version)
+    if (update := updates.get(TRANSACTION_FEATURE)) is not None:
+        _check_direction(update, image.transaction_version)
+        if metadata_version >= TRANSACTIONS_METADATA_VERSION:
+            yield SetTransactionVersionRequest(version=update.max_version_level)
+        elif update.max_version_level:
+            check_transactions(image)
+
+
+def _check_level(update: FeatureUpdateKey) -> None:
+    """Refuse an update that is impossible in any cluster of this release."""
     supported = {feature.name: range(feature.min_version, feature.max_version + 1) for feature in SUPPORTED_FEATURES}
-    for name, level in levels.items():
-        if name not in supported:
-            names = " and ".join(supported)
-            return Failure(ErrorCode.INVALID_UPDATE_VERSION, f"there is no feature {name}: this cluster has {names}")
-        if level not in supported[name]:
-            most = supported[name][-1]
-            return Failure(ErrorCode.INVALID_UPDATE_VERSION, f"{name} cannot have level {level}: it has up to {most}")
-    return None
+    name, level = update.feature, update.max_version_level
+    if name not in supported:
+        raise _invalid(f"there is no feature {name}: this cluster has {', '.join(supported)}")
+    if level not in supported[name]:
+        raise _invalid(f"{name} cannot have level {level}: it has up to {supported[name][-1]}")
 
 
-async def _raise(call: AdminCall, wanted: SetMetadataVersionRequest, *, validate_only: bool) -> Failure | None:
-    if not validate_only:
-        answer = await attempt(call.ask(wanted))
-        return answer if isinstance(answer, Failure) else None
-    try:
-        decide_version(wanted, call.node.image, secret=NO_SECRET)
-    except RefusedError as refused:
-        return Failure(refused.code, refused.message)
-    return None
+def _check_direction(update: FeatureUpdateKey, level: int) -> None:
+    """Refuse an upgrade that would lower the feature from `level`, and a downgrade that would raise it."""
+    if update.upgrade_type not in (UPGRADE, *DOWNGRADES):
+        raise _invalid(f"upgrade_type {update.upgrade_type} must be 1 to upgrade, or 2 or 3 to downgrade")
+    is_downgrade = update.allow_downgrade or update.upgrade_type in DOWNGRADES
+    wanted = update.max_version_level
+    if wanted != level and is_downgrade != (wanted < level):
+        needed = "an upgrade" if is_downgrade else "a downgrade"
+        raise _invalid(f"{update.feature} has level {level}: ask for {needed} to set it to {wanted}")
+
+
+def _invalid(message: str) -> RefusedError:
+    return RefusedError(ErrorCode.INVALID_UPDATE_VERSION, message)

@@ -133,11 +133,11 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
 @pytest.mark.parametrize("version", API[ApiKey.UPDATE_FEATURES].versions)
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""
-    answer = await update_features(client, version, kraft_version=0, kraft_metadata_version=2)
+    answer = await update_features(client, version, kraft_version=0, kraft_metadata_version=3)
     assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
     for refused in (
         {"metadata_version": 30}, {"kraft_version": 1}, {"kraft_version": 0, "made_up": 1}, {"made_up": 0},
-        {"kraft_metadata_version": 3}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
+        {"kraft_metadata_version": 4}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
     ):  # fmt: skip
         answer = await update_features(client, version, **refused)
         assert (ErrorCode.INVALID_UPDATE_VERSION, 0) == (answer.error_code, len(answer.results)), refused
@@ -158,6 +158,11 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     assert [2] == await finalized()
     answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=1)
     assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "no way back" in answer.error_message)
+    answer = await update_features(client, 2, transaction_version=2)
+    assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
+    assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
+    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=3)
+    assert (ErrorCode.NONE, [3, 1]) == (answer.error_code, await finalized())
 
 
 async def test_features_are_listed_to_clients_that_can_read_them(client):
@@ -165,5 +170,7 @@ async def test_features_are_listed_to_clients_that_can_read_them(client):
     asked = ApiVersionsRequest("test", "1")
     older, newer = [await client.ask(ApiKey.API_VERSIONS, asked, version) for version in (3, 4)]
     assert ["kraft.metadata.version"] == [one.name for one in older.supported_features]
-    assert ["kraft.metadata.version", "kraft.version"] == [one.name for one in newer.supported_features]
-    assert ["kraft.metadata.version"] == [one.name for one in newer.finalized_features]
+    assert ["kraft.metadata.version", "kraft.version", "transaction.version"] == [
+        one.name for one in newer.supported_features
+    ]
+    assert ["kraft.metadata.version", "transaction.version"] == [one.name for one in newer.finalized_features]
