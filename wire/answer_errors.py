@@ -10,7 +10,7 @@ from typing import Final
 from wire.schema import Array, Message, Nested, fields_of
 from wire.source import Source
 
-CODE: Final = "error_code"
+CODES: Final = ("error_code", "partition_error_code")
 
 Finder = Callable[[Message], list[int]]
 
@@ -41,7 +41,7 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
             case Nested(inner) if _has_code(inner):
                 with source.block(f"if {value} is not None"):
                     _write(source, inner, value)
-            case _ if field.name == CODE:
+            case _ if field.name in CODES:
                 with source.block(f"if {value}"):
                     source.line(f"codes.append({value})")
 
@@ -51,6 +51,6 @@ def _has_code(message: type[Message]) -> bool:
     """Return whether the struct or one inside it has an error code."""
     for field in fields_of(message):
         kind = field.kind.element if isinstance(field.kind, Array) else field.kind
-        if field.name == CODE or (isinstance(kind, Nested) and _has_code(kind.message)):
+        if field.name in CODES or (isinstance(kind, Nested) and _has_code(kind.message)):
             return True
     return False

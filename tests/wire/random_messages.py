@@ -61,6 +61,8 @@ def random_integer(bits, chance: Random, *, name, plain):
         return chance.randint(-1, 119)
     if plain and name == "log_append_time_ms":
         return chance.choice((-1, 0, chance.randint(0, 1 << 35) * 1000))
+    if plain and name == "transaction_start_time_ms":
+        return chance.randint(0, 1 << 35) * 1000
     if plain and name in ("retention_time_ms", "session_lifetime_ms"):
         return chance.choice((-1, 0, chance.randint(0, 1 << 35)))
     low, high = -(1 << bits - 1), (1 << bits - 1) - 1

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from wire.messages.add_offsets_to_txn import ADD_OFFSETS_TO_TXN
+from wire.messages.add_partitions_to_txn import ADD_PARTITIONS_TO_TXN
 from wire.messages.alter_client_quotas import ALTER_CLIENT_QUOTAS
 from wire.messages.alter_configs import ALTER_CONFIGS
 from wire.messages.alter_partition_reassignments import ALTER_PARTITION_REASSIGNMENTS
@@ -31,8 +33,10 @@ from wire.messages.describe_log_dirs import DESCRIBE_LOG_DIRS
 from wire.messages.describe_producers import DESCRIBE_PRODUCERS
 from wire.messages.describe_quorum import DESCRIBE_QUORUM
 from wire.messages.describe_topic_partitions import DESCRIBE_TOPIC_PARTITIONS
+from wire.messages.describe_transactions import DESCRIBE_TRANSACTIONS
 from wire.messages.describe_user_scram_credentials import DESCRIBE_USER_SCRAM_CREDENTIALS
 from wire.messages.elect_leaders import ELECT_LEADERS
+from wire.messages.end_txn import END_TXN
 from wire.messages.fetch import FETCH
 from wire.messages.find_coordinator import FIND_COORDINATOR
 from wire.messages.heartbeat import HEARTBEAT
@@ -44,6 +48,7 @@ from wire.messages.list_config_resources import LIST_CONFIG_RESOURCES
 from wire.messages.list_groups import LIST_GROUPS
 from wire.messages.list_offsets import LIST_OFFSETS
 from wire.messages.list_partition_reassignments import LIST_PARTITION_REASSIGNMENTS
+from wire.messages.list_transactions import LIST_TRANSACTIONS
 from wire.messages.metadata import METADATA
 from wire.messages.offset_commit import OFFSET_COMMIT
 from wire.messages.offset_delete import OFFSET_DELETE
@@ -53,12 +58,16 @@ from wire.messages.produce import PRODUCE
 from wire.messages.sasl_authenticate import SASL_AUTHENTICATE
 from wire.messages.sasl_handshake import SASL_HANDSHAKE
 from wire.messages.sync_group import SYNC_GROUP
+from wire.messages.txn_offset_commit import TXN_OFFSET_COMMIT
 from wire.messages.unregister_broker import UNREGISTER_BROKER
 from wire.messages.update_features import UPDATE_FEATURES
+from wire.messages.write_txn_markers import WRITE_TXN_MARKERS
 
 __all__ = ["API", "Api", "ApiKey"]
 
 _ALL: Final = (
+    ADD_OFFSETS_TO_TXN,
+    ADD_PARTITIONS_TO_TXN,
     ALTER_CLIENT_QUOTAS,
     ALTER_CONFIGS,
     ALTER_PARTITION_REASSIGNMENTS,
@@ -81,8 +90,10 @@ _ALL: Final = (
     DESCRIBE_PRODUCERS,
     DESCRIBE_QUORUM,
     DESCRIBE_TOPIC_PARTITIONS,
+    DESCRIBE_TRANSACTIONS,
     DESCRIBE_USER_SCRAM_CREDENTIALS,
     ELECT_LEADERS,
+    END_TXN,
     FETCH,
     FIND_COORDINATOR,
     HEARTBEAT,
@@ -94,6 +105,7 @@ _ALL: Final = (
     LIST_GROUPS,
     LIST_OFFSETS,
     LIST_PARTITION_REASSIGNMENTS,
+    LIST_TRANSACTIONS,
     METADATA,
     OFFSET_COMMIT,
     OFFSET_DELETE,
@@ -103,8 +115,10 @@ _ALL: Final = (
     SASL_AUTHENTICATE,
     SASL_HANDSHAKE,
     SYNC_GROUP,
+    TXN_OFFSET_COMMIT,
     UNREGISTER_BROKER,
     UPDATE_FEATURES,
+    WRITE_TXN_MARKERS,
 )
 
 API: Final[Mapping[int, Api]] = MappingProxyType({api.key.value: api for api in _ALL})
