@@ -6,7 +6,7 @@ import re
 import subprocess
 import time
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
@@ -45,9 +45,12 @@ def kraft_start_s(folder: Path) -> float:
 
 
 @contextmanager
-def kafka(folder: Path, *, nodes: int) -> Iterator[Server]:
-    """Kafka's nodes, each broker and controller, with Kafka's defaults."""
+def kafka(folder: Path, *, nodes: int, settings: Mapping[str, object] | None = None) -> Iterator[Server]:
+    """Kafka's nodes, each broker and controller, with Kafka's defaults but for `settings`."""
     folders = _formatted(folder, nodes)
+    for one in folders:
+        with (one / "server.properties").open("a", encoding="utf-8") as file:
+            file.writelines(f"{key}={value}\n" for key, value in (settings or {}).items())
     with ExitStack() as stack:
         processes = [stack.enter_context(running(_java("kafka.Kafka", "server.properties"), one)) for one in folders]
         ports = [_port(one) for one in folders]
@@ -93,6 +96,8 @@ def _write_settings(folder: Path, node_id: int, *, ports: Sequence[int], voters:
         "controller.listener.names": "CONTROLLER",
         "log.dirs": folder / "data",
         "offsets.topic.replication.factor": min(3, nodes),
+        "transaction.state.log.replication.factor": min(3, nodes),
+        "transaction.state.log.min.isr": 2 if nodes >= 3 else 1,
         "min.insync.replicas": 2 if nodes >= 3 else 1,
     }
     text = "".join(f"{key}={value}\n" for key, value in settings.items())
