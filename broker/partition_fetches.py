@@ -1,4 +1,4 @@
-"""Fetches of many partitions, for consumers (up to the high watermark) and followers (up to the log end).
+"""Fetches of many partitions, for consumers (to the high watermark or last stable offset) and followers (to the end).
 
 A fetch returns what its bounds allow, at once or after one wait for `min_bytes`. A partition that can't be read has its
 own error. The caller checks who may fetch as a follower (S9); what consumers may read is checked here, since a fetch
@@ -108,6 +108,7 @@ class FetchSet:
         """`identity`: the consumer; None for a follower, which may read everything."""
         self.follower = follower
         self.identity = identity
+        self.committed_only = False
         self.unread: dict[FetchedPartition, None] = {}
         """Partitions that may have changed since their last read, the longest waiting first."""
         self.read_all_at_s = 0.0
@@ -174,6 +175,14 @@ class FetchSet:
                 self._unwatch(partition)
         self._is_watching = False
         self.waiting = None
+
+    def set_isolation(self, *, committed_only: bool) -> None:
+        """Set how far a consumer reads; each request of a session says it again."""
+        if committed_only != self.committed_only:
+            if self.waiting is not None:
+                self.waiting.finish()
+            self.committed_only = committed_only
+            self.mark_all_unread()
 
     def mark_all_unread(self) -> None:
         for partition in self:
@@ -302,6 +311,7 @@ class PartitionFetches:
                     at_least_one=at_least_one,
                     current_leader_epoch=current_leader_epoch,
                     last_fetched_epoch=last_fetched_epoch,
+                    committed_only=fetched.committed_only,
                 )
             else:
                 found = replica.fetch_as_follower(
@@ -363,6 +373,7 @@ class _Reading:
             replica.high_watermark <= partition.position.fetch_offset < replica.end_once_synced
             for partition in self.fetched
             if (replica := partition.replica) is not None
+            and not (self.fetched.committed_only and replica.last_stable_offset < replica.high_watermark)
         )
 
     def read(self) -> None:
@@ -389,7 +400,8 @@ class _Reading:
                 continue
             size_bytes = len(found.slice.data)
             self._size_bytes += size_bytes
-            end = found.log_end_offset if is_follower else found.high_watermark
+            readable_end = found.last_stable_offset if fetched.committed_only else found.high_watermark
+            end = found.log_end_offset if is_follower else readable_end
             self._is_full = self._is_full or found.slice.next_offset < end
             fetched.on_read(partition, had_its_turn=size_bytes > 0, has_more=partition.position.fetch_offset < end)
             if is_follower and self._has_read:

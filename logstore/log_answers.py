@@ -1,4 +1,4 @@
-"""What a partition log returns: `AppendResult`, `LogSlice`, `TimestampOffset`, and errors with readable offsets."""
+"""What a partition log returns: results of appends and reads, open transactions, and errors with readable offsets."""
 
 from typing import NamedTuple
 
@@ -36,6 +36,19 @@ class TimestampOffset(NamedTuple):
     offset: int
     timestamp_ms: int
     leader_epoch: int
+
+
+class OpenTransaction(NamedTuple):
+    """A transaction without a marker in this log. `first_offset` may be below the log start."""
+
+    producer_id: int
+    producer_epoch: int
+    first_offset: int
+    coordinator_epoch: int
+    """Of the producer's last marker; -1 if there is none."""
+    last_timestamp_ms: int
+    open_ms: int
+    """For how long it has been open, by the monotonic clock (S20) and to a second; a restart begins at 0."""
 
 
 class OffsetOutOfRangeError(RefusedError):

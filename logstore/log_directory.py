@@ -7,7 +7,7 @@ restart scans little. A directory that another process uses is refused with KAFK
 """
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -32,6 +32,7 @@ from logstore.files.partition_folder import (
     write_metadata,
 )
 from logstore.flusher import Flusher
+from logstore.log.aborts import recover_indexes
 from logstore.log.compaction_state import CompactionState
 from logstore.log.recovery import Recovery
 from logstore.log.retention import expire_segments
@@ -130,7 +131,7 @@ class LogDirectory:
             ) from error
         names = self._storage.list_directory(self.path)
         self._note_last_change(names)
-        points, producers_ends, tail_may_be_torn = self._read_recovery_points(names)
+        points, producers, tail_may_be_torn = self._read_recovery_points(names)
         start_offsets = self._read_offsets(LOG_START_FILE)
         high_watermarks = self._read_offsets(HIGH_WATERMARK_FILE)
         clean_ends = self._read_clean_ends(names)
@@ -147,7 +148,7 @@ class LogDirectory:
                 f"{self.path}/{name}",
                 config=config_of(found.topic_id, found.topic_name) if config_of else self.defaults,
                 point=points.get(key),
-                producers_end_offset=producers_ends.get(key),
+                producers=producers.get(key, ()),
                 tail_may_be_torn=tail_may_be_torn,
                 log_start_offset=start_offsets.get(key, 0),
                 high_watermark=high_watermarks.get(key, 0),
@@ -175,8 +176,8 @@ class LogDirectory:
 
     def _read_recovery_points(
         self, names: list[str]
-    ) -> tuple[dict[PartitionKey, RecoveryPoint], dict[PartitionKey, int], bool]:
-        """Read recovery points and producers' ends, and whether the file was intact.
+    ) -> tuple[dict[PartitionKey, RecoveryPoint], dict[PartitionKey, Sequence[int]], bool]:
+        """Read recovery points, the numbers about producers after them, and whether the file was intact.
 
         If it was lost or damaged, recovery must not truncate any tail, which may be acknowledged (S18).
         """
@@ -184,7 +185,7 @@ class LogDirectory:
         try:
             points = read_offsets(self._storage, f"{self.path}/{RECOVERY_POINT_FILE}")
             recovery_points = {key: RecoveryPoint(*numbers[:3]) for key, numbers in points.items()}
-            return recovery_points, {key: numbers[3] for key, numbers in points.items() if numbers[3:]}, not is_missing
+            return recovery_points, {key: numbers[3:] for key, numbers in points.items()}, not is_missing
         except (CheckpointError, TypeError):
             return {}, {}, False
 
@@ -211,7 +212,7 @@ class LogDirectory:
         *,
         config: LogConfig,
         point: RecoveryPoint | None,
-        producers_end_offset: int | None = None,
+        producers: Sequence[int] = (),
         tail_may_be_torn: bool,
         log_start_offset: int,
         high_watermark: int,
@@ -224,7 +225,8 @@ class LogDirectory:
             folder,
             config=config,
             point=point,
-            producers_end_offset=producers_end_offset,
+            producers_end_offset=producers[0] if producers else None,
+            has_transactions=any(producers[1:2]),
             tail_may_be_torn=tail_may_be_torn,
             may_have_holes=may_have_holes,
         )
@@ -258,7 +260,8 @@ class LogDirectory:
         log.sync_later(paths=[], directories=[folder])  # a killed process may have left unsynced names
         if recovery.leader_epochs is not None:
             log.leader_epochs = recovery.leader_epochs
-        if recovery.unsynced and recovery.damaged_from is None:
+        recover_indexes(log)
+        if recovery.unsynced and log.damaged_from is None:
             log.sync_segments(recovery.unsynced)
         return log
 

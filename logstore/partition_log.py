@@ -9,23 +9,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logstore.log.damage import known_producers
+from logstore.log.aborts import find_aborts
+from logstore.log.damage import known_producers, known_transactions
 from logstore.log.log_reader import ReadRequest, find_timestamp, read_slice
 from logstore.log.log_state import LogState
 from logstore.log.replicated_append import check_replicated, start_of_whole_batch
 from logstore.log.retention import delete_records_before, expire_segments
 from logstore.log.rolling import must_roll, roll
 from logstore.log.truncation import truncate_fully_and_start_at, truncate_to
-from logstore.log_answers import AppendResult, LogSlice, TimestampOffset
+from logstore.log_answers import AppendResult, LogSlice, OpenTransaction, TimestampOffset
 from logstore.log_config import TimestampType
 from logstore.segments.segment import NO_TIMESTAMP, PlacedBatch, Segment
 from wire.errors import ErrorCode, RefusedError
-from wire.record_batch import stamp, stamp_log_append_time
+from wire.markers import NO_COORDINATOR_EPOCH, Marker, build_marker
+from wire.record_batch import RecordBatch, stamp, stamp_log_append_time
 
 if TYPE_CHECKING:
     from logstore.log.leader_epochs import LeaderEpochs
     from logstore.producers.producer_state import ProducerState
-    from wire.record_batch import RecordBatch
 
 
 class PartitionLog(LogState):
@@ -77,14 +78,38 @@ class PartitionLog(LogState):
         if is_new_epoch:  # after the write: an epoch without records must not be in the history
             epochs.assign(leader_epoch, base_offset)
         if is_idempotent:
-            self.producers.learn(self.segments, batches, placed)
+            self.producers.learn(self.segments, batches, placed, self.high_watermark)
         return AppendResult(base_offset, offset - 1, size_bytes, append_time_ms)
+
+    def append_marker(
+        self, marker: Marker, *, leader_epoch: int, now_ms: int, bumps_epoch: bool = False
+    ) -> AppendResult:
+        """Append a marker as the leader, whether or not its producer has an open transaction; no topic setting applies.
+
+        Raises as `append` and as `ProducerState.check_marker`; INVALID_RECORD for a negative producer id or epoch.
+        """
+        if marker.producer_id < 0 or marker.producer_epoch < 0:
+            raise RefusedError(
+                ErrorCode.INVALID_RECORD, "a marker needs a producer_id and a producer_epoch of 0 or more"
+            )
+        epochs, offset = self.leader_epochs, self.log_end_offset
+        self._check_epoch(epochs, leader_epoch)
+        self.admit_markers()
+        known_producers(self).check_marker(marker, bumps_epoch=bumps_epoch)
+        buffer = build_marker(marker, timestamp_ms=now_ms)
+        stamp(buffer, 0, base_offset=offset, leader_epoch=leader_epoch)
+        placed = [PlacedBatch(0, offset, offset, now_ms)]
+        self.write(buffer, placed, offset + 1)
+        if leader_epoch != epochs.latest:
+            epochs.assign(leader_epoch, offset)
+        self.producers.learn(self.segments, [RecordBatch(buffer, 0)], placed, self.high_watermark)
+        return AppendResult(offset, offset, len(buffer), NO_TIMESTAMP)
 
     def duplicate_of(self, batches: list[RecordBatch]) -> AppendResult | None:
         """Find the first append of these batches of idempotent producers; None if they may be appended (S13).
 
-        RefusedError: OUT_OF_ORDER_SEQUENCE_NUMBER, DUPLICATE_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH (see
-        `ProducerState.check`), KAFKA_STORAGE_ERROR.
+        RefusedError: OUT_OF_ORDER_SEQUENCE_NUMBER, DUPLICATE_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE
+        (see `ProducerState.check`), KAFKA_STORAGE_ERROR.
         """
         return self._find_duplicate(batches) if _any_idempotent(batches) else None
 
@@ -117,7 +142,10 @@ class PartitionLog(LogState):
         checked = check_replicated(self, buffer)
         if not checked.placed:
             return None
-        self.admit_append(checked.size_bytes, now_ms)
+        if checked.batches[0].is_control and all(batch.is_control for batch in checked.batches):
+            self.admit_markers()
+        else:
+            self.admit_append(checked.size_bytes, now_ms)
         is_idempotent = _any_idempotent(checked.batches)
         if is_idempotent or checked.is_after_hole:
             state = known_producers(self)  # may have to be read from disk and fail, so before the write
@@ -128,7 +156,7 @@ class PartitionLog(LogState):
         for epoch, epoch_start_offset in checked.epoch_starts:
             self.leader_epochs.assign(epoch, epoch_start_offset)
         if is_idempotent:
-            self.producers.learn(self.segments, checked.batches, checked.placed)
+            self.producers.learn(self.segments, checked.batches, checked.placed, self.high_watermark)
         return AppendResult(checked.placed[0].base_offset, checked.next_offset - 1, checked.size_bytes, NO_TIMESTAMP)
 
     def write(self, buffer: bytearray | memoryview, placed: list[PlacedBatch], next_offset: int) -> None:
@@ -164,6 +192,62 @@ class PartitionLog(LogState):
     def known_producers(self) -> ProducerState:
         """Return the state of idempotent producers; raises KAFKA_STORAGE_ERROR if the disk cannot read it."""
         return known_producers(self)
+
+    # ---- transactions
+
+    @property
+    def last_stable_offset(self) -> int:
+        """The end for readers of committed records (T1); the log start while the disk cannot read the producers."""
+        if not self.producers.has_transactions:
+            return self.high_watermark
+        try:
+            return self.readable_end_offset(committed_only=True)
+        except RefusedError:
+            return self.log_start_offset
+
+    def readable_end_offset(self, *, committed_only: bool) -> int:
+        """The last stable offset, or the high watermark; raises KAFKA_STORAGE_ERROR."""
+        transactions = known_transactions(self) if committed_only and self.producers.has_transactions else None
+        if transactions is None:
+            return self.high_watermark
+        return max(transactions.stable_offset(self.high_watermark), self.log_start_offset)
+
+    def aborted_transactions(self, offset: int, end_offset: int) -> tuple[tuple[int, int], ...]:
+        """(producer id, first offset) of those that overlap [offset, end_offset); raises KAFKA_STORAGE_ERROR."""
+        if not self.producers.has_transactions or offset >= end_offset:
+            return ()
+        return tuple((abort.producer_id, abort.first_offset) for abort in find_aborts(self, offset, end_offset))
+
+    def has_open_transaction(self, producer_id: int, epoch: int) -> bool:
+        """Whether the producer has a transaction of this epoch without a marker; raises KAFKA_STORAGE_ERROR."""
+        if not self.producers.has_transactions:
+            return False
+        state = known_producers(self)
+        return state.is_in_transaction(producer_id) and state.entries[producer_id].epoch == epoch
+
+    def coordinator_epoch_of(self, producer_id: int) -> int:
+        """The coordinator epoch of the producer's last marker, or -1; raises KAFKA_STORAGE_ERROR."""
+        if not self.producers.has_transactions:
+            return NO_COORDINATOR_EPOCH
+        return known_producers(self).coordinator_writes(producer_id).coordinator_epoch
+
+    def open_transactions(self) -> list[OpenTransaction]:
+        """The transactions without a marker, oldest first; raises KAFKA_STORAGE_ERROR."""
+        transactions = known_transactions(self)
+        if transactions is None:
+            return []
+        entries = known_producers(self).entries
+        return [
+            OpenTransaction(
+                producer_id=producer_id,
+                producer_epoch=entries[producer_id].epoch,
+                first_offset=start.offset,
+                coordinator_epoch=entries[producer_id].coordinated.coordinator_epoch,
+                last_timestamp_ms=entries[producer_id].last_timestamp_ms,
+                open_ms=self.disk.uptime_ms - start.time_ms,
+            )
+            for producer_id, start in transactions.open.items()
+        ]
 
     # ---- cutting at either end
 

@@ -232,11 +232,13 @@ def iterate_batches(buffer: Buffer) -> Iterator[RecordBatch]:
         position += batch.size_bytes
 
 
-def check_batches(buffer: Buffer, *, max_batch_bytes: int) -> list[RecordBatch]:
+def check_batches(buffer: Buffer, *, max_batch_bytes: int, has_sequences: bool = True) -> list[RecordBatch]:
     """Validate the batches of a producer by the rules of Kafka's LogValidator, and return them, at least one.
 
+    If one batch is transactional, all are, with the same producer and epoch. `has_sequences`: False for the batches
+    that a group coordinator writes in a producer's name.
     Raises RefusedError: CORRUPT_MESSAGE (CRC, lengths, trailing bytes), MESSAGE_TOO_LARGE (above `max_batch_bytes`),
-    INVALID_RECORD (counts, control and transactional batches, unknown codec, a producer id without epoch or sequence),
+    INVALID_RECORD (counts, control batches, unknown codec, a producer id without epoch or sequence),
     INVALID_TIMESTAMP (LogAppendTime, which only the broker sets), UNSUPPORTED_FOR_MESSAGE_FORMAT (magic 0 and 1).
     """
     batches: list[RecordBatch] = []
@@ -245,7 +247,9 @@ def check_batches(buffer: Buffer, *, max_batch_bytes: int) -> list[RecordBatch]:
         batch = read_header(buffer, position)
         if batch is None:
             raise _corrupt(f"the batch at byte {position} is incomplete: only {len(buffer) - position} bytes were sent")
-        _check_batch(batch, max_batch_bytes)
+        _check_batch(batch, max_batch_bytes, has_sequences=has_sequences)
+        if batches and _transaction_of(batch) != _transaction_of(batches[0]):
+            raise invalid(f"the batch at byte {position} and the first one are not of one transaction: send it alone")
         batches.append(batch)
         position += batch.size_bytes
     if not batches:
@@ -253,7 +257,11 @@ def check_batches(buffer: Buffer, *, max_batch_bytes: int) -> list[RecordBatch]:
     return batches
 
 
-def _check_batch(batch: RecordBatch, max_batch_bytes: int) -> None:
+def _transaction_of(batch: RecordBatch) -> tuple[int, int] | None:
+    return (batch.producer_id, batch.producer_epoch) if batch.is_transactional else None
+
+
+def _check_batch(batch: RecordBatch, max_batch_bytes: int, *, has_sequences: bool) -> None:
     size_bytes = batch.size_bytes
     if size_bytes > max_batch_bytes:
         raise RefusedError(
@@ -262,7 +270,7 @@ def _check_batch(batch: RecordBatch, max_batch_bytes: int) -> None:
         )
     if not batch.crc_is_valid():
         raise _corrupt(f"the CRC of the batch at byte {batch.position} does not match its bytes")
-    reason = _invalid_reason(batch)
+    reason = _invalid_reason(batch, has_sequences=has_sequences)
     if reason is not None:
         raise invalid(f"the batch at byte {batch.position}: {reason}")
     if batch.attributes & LOG_APPEND_TIME_BIT:
@@ -271,7 +279,7 @@ def _check_batch(batch: RecordBatch, max_batch_bytes: int) -> None:
         )
 
 
-def _invalid_reason(batch: RecordBatch) -> str | None:
+def _invalid_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
     count, attributes = batch.record_count, batch.attributes
     reason = None
     if count <= 0 or batch.last_offset_delta != count - 1:
@@ -282,18 +290,18 @@ def _invalid_reason(batch: RecordBatch) -> str | None:
         reason = f"compression codec {attributes & CODEC_MASK} is unknown: use 0 to 4"
     elif attributes & CONTROL_BIT:
         reason = "only brokers write control batches"
-    elif attributes & TRANSACTIONAL_BIT:
-        reason = "transactions are not supported: send the batch without the transactional bit"
     elif batch.producer_id != NO_PRODUCER_ID:
-        reason = _producer_reason(batch)
+        reason = _producer_reason(batch, has_sequences=has_sequences)
+    elif attributes & TRANSACTIONAL_BIT:
+        reason = "a transactional batch needs a producer_id: send the one from InitProducerId"
     return reason
 
 
-def _producer_reason(batch: RecordBatch) -> str | None:
+def _producer_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
     """The reason why the producer's fields are invalid (KIP-98), or None."""
     if batch.producer_id < 0:
         return f"producer_id {batch.producer_id} is invalid: send the one from InitProducerId, or {NO_PRODUCER_ID}"
-    if batch.base_sequence < 0 or batch.producer_epoch < 0:
+    if (has_sequences and batch.base_sequence < 0) or batch.producer_epoch < 0:
         return f"producer_id {batch.producer_id} needs a base_sequence and a producer_epoch of 0 or more"
     return None
 
@@ -335,6 +343,7 @@ def build_batch(
     base_sequence: int = -1,
     base_offset: int = 0,
     leader_epoch: int = -1,
+    is_transactional: bool = False,
 ) -> bytearray:
     """Build a batch of one or more records (key, value, headers, timestamp_ms).
 
@@ -363,7 +372,7 @@ def build_batch(
         leader_epoch,
         2,
         0,
-        int(compression),
+        int(compression) | (TRANSACTIONAL_BIT if is_transactional else 0),
         len(records) - 1,
         base_timestamp,
         max_timestamp,

@@ -33,6 +33,7 @@ from broker.replication.follower import (
 )
 from broker.replication.leader_connection import LeaderConnection, open_connection
 from broker.replication.replica import Replica
+from broker.replication.replica_role import ReplicaRole
 from broker.replication.throttle import ReplicationThrottle
 from metadata.image import Endpoint
 from wire.connection import ReceiveBuffers
@@ -324,7 +325,7 @@ class LeaderFetcher:
             return False
         return True
 
-    def _on_synced(self, replica: Replica) -> None:
+    def _on_synced(self, replica: ReplicaRole) -> None:
         log, key = replica.log, replica.key
         if (wanted := self._unsynced.get(key)) is not None:
             if log.durable_end_offset >= wanted:

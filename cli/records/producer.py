@@ -193,6 +193,7 @@ class Producer:
                 for line in lines
             ],
             compression=options.compression,
+            is_transactional=False,
             **({} if identity is None else identity.stamp(partition)),
         )
         path = f"{self._path}/partitions/{partition}/records?acks={options.acks}"

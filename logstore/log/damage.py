@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from logstore.files.disk import storage_refusal
-from logstore.producers.log_producers import BrokenHeadersError
+from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError
 from logstore.segments.gaps import Gap, next_intact, save_gaps
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from logstore.log.log_state import LogState
     from logstore.producers.producer_state import ProducerState
+    from logstore.producers.transactions import Transactions
     from logstore.segments.segment import Segment
 
 
@@ -107,6 +108,16 @@ def known_producers(log: LogState) -> ProducerState:
     except BrokenHeadersError as found:
         note_damage(log, found.segment, found.broken)
         raise
+
+
+def known_transactions(log: LogState) -> Transactions | None:
+    """Return the log's transactions, also if it is damaged; None if it has none. Raises KAFKA_STORAGE_ERROR."""
+    while log.producers.has_transactions:
+        try:
+            return log.producers.state(log.segments).transactions
+        except BrokenHeadersError as found:
+            note_damage(log, found.segment, found.broken)
+    return None
 
 
 def keep_producer_snapshot(log: LogState, base_offset: int) -> None:

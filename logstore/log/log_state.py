@@ -167,6 +167,12 @@ class LogState:
             self.check_writable()
         self.disk.admit(size_bytes, now_ms)
 
+    def admit_markers(self) -> None:
+        """As `admit_append`, but markers may use the disk's reserve: readers and the cleaner wait for them (T3)."""
+        self.check_writable()
+        if self.disk.failure is not None:
+            self.disk.refuse_offline()
+
     def check_writable(self) -> None:
         if self.is_closed:
             raise storage_refusal(f"the log of {self.name} is closed")
@@ -333,12 +339,13 @@ class LogState:
     def checkpoint_lines(self) -> tuple[str, str, str, str]:
         """This log's lines in the checkpoints: recovery point and producers' end, log start, high watermark, clean end.
 
-        The last one is empty if the log was never compacted.
+        The first one ends with a 1 if the log has transactions. The last one is empty if the log was never compacted.
         """
         name = f"{uuid_to_text(self.topic_id)} {self.partition}"
         point = self.recovery_point
+        producers = f"{self.producers.end_offset}{' 1' if self.producers.has_transactions else ''}"
         return (
-            f"{name} {point.offset} {point.segment_base_offset} {point.position} {self.producers.end_offset}",
+            f"{name} {point.offset} {point.segment_base_offset} {point.position} {producers}",
             f"{name} {self.log_start_offset}",
             f"{name} {self.high_watermark}",
             f"{name} {self.compaction.clean_end_offset}" if self.has_cleaner_line else "",
@@ -352,6 +359,9 @@ class LogState:
         active = self.segments.active
         if active is not None:
             active.flush_indexes()
+            transactions = self.producers.transactions
+            if transactions is not None and transactions.first_abort_offset >= 0:
+                active.aborts.flush(min(self.synced_end_offset, active.next_offset))
 
     def close(self) -> None:
         """Close the files. Unsynced data stays unsynced; `LogDirectory.close` syncs first."""

@@ -15,8 +15,9 @@ from logstore.files.checkpoints import RecoveryPoint
 from logstore.files.disk import DELETED_SUFFIX, Disk
 from logstore.log.damage import add_gaps, find_gap
 from logstore.log.leader_epochs import EpochScan, LeaderEpochs, known_leader_epochs
-from logstore.producers.log_producers import BrokenHeadersError, LogProducers
+from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_snapshots import snapshot_offsets
+from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, find_intact_batch
 from logstore.segments.gaps import FILE_NAME as DAMAGE_FILE
 from logstore.segments.gaps import Gap, load_gaps, next_intact, save_gaps
@@ -45,13 +46,14 @@ class Recovery:
         config: LogConfig,
         point: RecoveryPoint | None,
         producers_end_offset: int | None = None,
+        has_transactions: bool = False,
         tail_may_be_torn: bool,
         may_have_holes: bool = False,
     ) -> None:
         """`point` None: nothing is known to be synced. `tail_may_be_torn` False: the checkpoints were lost.
 
         `producers_end_offset`: no batch from there to `point` has a producer id; None if not checkpointed.
-        `may_have_holes`: the log is or was compacted.
+        `has_transactions`: as checkpointed. `may_have_holes`: the log is or was compacted.
         """
         self._disk = disk
         self._folder = folder
@@ -60,6 +62,7 @@ class Recovery:
         self._point = point
         self._tail_may_be_torn = tail_may_be_torn
         self._producers_end_offset = producers_end_offset
+        self._has_transactions = has_transactions
         self.segments: list[Segment] = []
         self.producers = LogProducers(disk, folder, snapshots=[], end_offset=0)
         self.unsynced: list[Segment] = []
@@ -85,8 +88,8 @@ class Recovery:
             self._recover_without_segments(log_start_offset)
         elif not self._ends_at_recovery_point():
             self._scan()
-        self.producers.end_scan(self.log_end_offset)
         gaps = self._gaps()
+        self.producers.end_scan(self.log_end_offset, has_holes=bool(gaps) or self._may_have_holes)
         if gaps:
             self.damaged_from = min(gap.offset for gap in gaps)
 
@@ -94,7 +97,13 @@ class Recovery:
         end_offset = self._producers_end_offset
         if end_offset is None:
             end_offset = 0 if self._point is None else self._point.offset
-        return LogProducers(self._disk, self._folder, snapshots=snapshot_offsets(names), end_offset=end_offset)
+        return LogProducers(
+            self._disk,
+            self._folder,
+            snapshots=snapshot_offsets(names),
+            end_offset=end_offset,
+            has_transactions=self._has_transactions,
+        )
 
     def _open_segments(self, names: Iterable[str]) -> list[Segment]:
         bases = sorted(int(name[:STEM_LENGTH]) for name in names if is_segment_name(name))

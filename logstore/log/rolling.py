@@ -51,6 +51,7 @@ def roll(log: LogState, base_offset: int) -> Segment:
         if not log.producers.is_unused:
             known_producers(log)  # notes damage that hides a part of them
             log.producers.take_snapshot(log.segments, base_offset)
+            _seal_aborts(log, old)
     segment = log.new_segment(base_offset)
     log.segments.add(segment)
     return segment
@@ -72,3 +73,12 @@ def _seal(log: LogState, old: Segment) -> None:
         raise
     log.sync_later(paths=[old.offset_index.path, old.time_index.path], directories=[])
     log.forget_unsynced([old])
+
+
+def _seal_aborts(log: LogState, old: Segment) -> None:
+    """Write the index of aborts of a synced segment; from the log's first abort on, an empty one too."""
+    transactions = log.producers.transactions
+    if transactions is not None and transactions.first_abort_offset >= 0:
+        stable_offset = transactions.first_open_offset(old.next_offset)
+        log.disk.attempt(partial(old.aborts.flush, old.next_offset, stable_offset=stable_offset))
+        log.sync_later(paths=[old.aborts.path], directories=[])

@@ -2,7 +2,8 @@
 
 The order survives a crash at any point:
 1. The checkpointed recovery point moves below the cut; otherwise the shorter file would look damaged (S18).
-2. Producer snapshots beyond the cut are deleted; otherwise they would count again once the log has grown (S13).
+2. Producer snapshots and index entries of aborts beyond the cut are deleted; otherwise they would count again once the
+   log has grown (S13, T1).
 3. Segments are deleted, newest first.
 4. The last file is truncated and synced; otherwise old batches could reappear after new ones.
 The replica decides where to cut (S5).
@@ -46,6 +47,7 @@ def truncate_to(log: LogState, offset: int) -> None:
     log.compaction.clean_end_offset = min(log.compaction.clean_end_offset, end_offset)
     _lower_recovery_point(log, RecoveryPoint(end_offset, segment.base_offset, position))
     log.producers.discard_snapshots(end_offset)
+    log.disk.attempt(lambda: segment.aborts.truncate_to(end_offset))
     _set_end(log, end_offset)
     _delete_segments_from(log, segment.base_offset + 1)
     log.disk.attempt(lambda: segment.cut_to(position, end_offset))

@@ -2,8 +2,8 @@
 
 The state is loaded at its first use: from the newest intact snapshot, and the batch headers from there to `end_offset`,
 after which no batch has a producer id. `end_offset` is checkpointed with the recovery point, and recovery reads
-everything after that, so a log without idempotent producers costs nothing at a start. If a header is not what its
-producer would send next, the CRC of its batch is checked, since a bit may have flipped.
+everything after that, so a log without idempotent producers costs nothing at a start. `has_transactions` is
+checkpointed too, so the readers of other logs never load the state.
 S13 holds across restarts, leader changes and truncation, because the state always equals what the log's batches say.
 Each segment begins with a snapshot: retention deletes no information, and no truncation goes below the first segment's
 snapshot (S5).
@@ -17,16 +17,15 @@ from typing import TYPE_CHECKING, Final
 
 from logstore.files.disk import read_refusal
 from logstore.producers.producer_snapshots import load_snapshot, remove_snapshots_beyond, snapshot_path
-from logstore.producers.producer_state import ANYTHING_FORGOTTEN, NOTHING_FORGOTTEN, ProducedBatch, ProducerState
-from logstore.segments.batch_walk import BrokenBatchError, intact_batch_at
-from wire.errors import ErrorCode, RefusedError
-from wire.record_batch import SEQUENCE_MAX
+from logstore.producers.producer_state import ANYTHING_FORGOTTEN, NOTHING_FORGOTTEN, ProducerState
+from logstore.producers.replay import Replay, note_batch
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from logstore.files.disk import Disk
-    from logstore.segments.batch_walk import BatchHead
+    from logstore.producers.transactions import Transactions
+    from logstore.segments.aborted_transactions import Abort
     from logstore.segments.segment import PlacedBatch, Segment
     from logstore.segments.segments import Segments
     from wire.record_batch import RecordBatch
@@ -42,15 +41,6 @@ NOTHING: Final[Mapping[int, ProducerState]] = MappingProxyType({})
 """Shared by the many logs without snapshots to write."""
 
 
-class BrokenHeadersError(RefusedError):
-    """KAFKA_STORAGE_ERROR: damage that is not in the segment's gaps yet hides a part of the producer state."""
-
-    def __init__(self, segment: Segment, broken: BrokenBatchError) -> None:
-        super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, f"{segment.file.path} is damaged: {broken}")
-        self.segment = segment
-        self.broken = broken
-
-
 class LogProducers:
     """Belongs to one `PartitionLog`; used on the owner's thread only."""
 
@@ -64,11 +54,16 @@ class LogProducers:
         "_state",
         "_unsaved_batches",
         "end_offset",
+        "has_transactions",
     )
 
-    def __init__(self, disk: Disk, folder: str, *, snapshots: list[int], end_offset: int) -> None:
+    def __init__(
+        self, disk: Disk, folder: str, *, snapshots: list[int], end_offset: int, has_transactions: bool = False
+    ) -> None:
         """`snapshots`: the offsets of the snapshot files, ascending."""
         self.end_offset = end_offset
+        self.has_transactions = has_transactions
+        """Whether the log may have a transactional batch."""
         self._disk = disk
         self._folder = folder
         self._snapshots = tuple(snapshots)
@@ -87,6 +82,11 @@ class LogProducers:
         """Whether no batch of this log ever had a producer id."""
         return not self.end_offset
 
+    @property
+    def transactions(self) -> Transactions | None:
+        """None if the log has none, or if the state is not loaded."""
+        return None if self._state is None else self._state.transactions
+
     def state(self, segments: Segments) -> ProducerState:
         """Return the state, loading it if necessary.
 
@@ -101,18 +101,18 @@ class LogProducers:
         return self._state
 
     def _make_state(self, segments: Sequence[Segment], end_position: int | None = None) -> None:
-        self._known_from, self._state, self._unsaved_batches = self._state_at(
-            self.end_offset, segments, self._snapshots, end_position
-        )
+        replay = self._replay_to(self.end_offset, segments, self._snapshots, end_position)
+        self._known_from, self._state, self._unsaved_batches = replay.start_offset, replay.state, replay.batches
+        self.has_transactions = self.has_transactions or replay.state.transactions is not None
 
-    def _state_at(
+    def _replay_to(
         self,
         end_offset: int,
         segments: Sequence[Segment],
         snapshots: Sequence[int],
         end_position: int | None = None,
-    ) -> tuple[int, ProducerState, int]:
-        """Build the state below `end_offset`: (offset where reading began, state, number of batches read).
+    ) -> Replay:
+        """Build the state below `end_offset`.
 
         Starts with the newest intact one of `snapshots`, or with the first segment.
         """
@@ -128,47 +128,45 @@ class LogProducers:
                     found.forgotten_up_to = ANYTHING_FORGOTTEN  # the batches between were deleted
                 state, known_from = found, offset
                 break
-        batches, due_offset = 0, known_from
-        before: dict[int, tuple[Segment, BatchHead]] = {}
-        for segment, head in _heads(segments, known_from, end_offset, end_position):
-            if head.base_offset > due_offset:
-                state.accept_unknown_producers()
-            due_offset = head.next_offset
-            if not state.expects(head.producer_id, head.producer_epoch, head.base_sequence):
-                _check_crc(segment, head)
-                if head.producer_id in before:
-                    _check_crc(*before[head.producer_id])
-            if head.producer_id >= 0:
-                before[head.producer_id] = segment, head
-                self._note(state, head, head.base_offset, head.next_offset - 1, head.max_timestamp_ms)
-                batches += 1
-        return known_from, state, batches
+        replay = Replay(state, known_from, segments, now_ms=self._disk.uptime_ms)
+        replay.run(end_offset, end_position)
+        return replay
+
+    def replay_aborts(self, segments: Segments, offset: int, end_offset: int) -> tuple[list[Abort], int]:
+        """Read the aborts with a marker in [offset, end_offset) from the log, and the first offset still open then.
+
+        Raises OSError; BrokenHeadersError at new damage.
+        """
+        replay = self._replay_to(end_offset, list(segments), [known for known in self._snapshots if known <= offset])
+        transactions = replay.state.transactions
+        stable_offset = end_offset if transactions is None else transactions.first_open_offset(end_offset)
+        return [abort for abort in replay.aborts if abort.marker_offset >= offset], stable_offset
 
     # ---- appending
 
-    def learn(self, segments: Segments, batches: Sequence[RecordBatch], placed: Sequence[PlacedBatch]) -> None:
+    def learn(
+        self, segments: Segments, batches: Sequence[RecordBatch], placed: Sequence[PlacedBatch], high_watermark: int
+    ) -> None:
         """Add written batches; those without a producer id are skipped."""
         state = self.state(segments)
         if self.is_unused and segments[0].base_offset:
             self.take_snapshot(segments, placed[0].base_offset)  # stores that no producer was forgotten before
-        for batch, (_, base_offset, _, timestamp_ms) in zip(batches, placed, strict=True):
+        for batch, (_, base_offset, last_offset, timestamp_ms) in zip(batches, placed, strict=True):
             if batch.producer_id >= 0:
-                last_offset = base_offset + batch.last_offset_delta
-                self._note(state, batch, base_offset, last_offset, timestamp_ms)
+                abort = note_batch(state, batch, base_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
+                if abort is not None:
+                    self._index(segments[-1], abort)
                 self._unsaved_batches += 1
                 self.end_offset = last_offset + 1
+        if state.transactions is not None:
+            self.has_transactions = True
+            state.transactions.settle(high_watermark)
 
-    def _note(
-        self,
-        state: ProducerState,
-        batch: RecordBatch | BatchHead,
-        base_offset: int,
-        last_offset: int,
-        timestamp_ms: int,
-    ) -> None:
-        last_sequence = (batch.base_sequence + last_offset - base_offset) & SEQUENCE_MAX
-        produced = ProducedBatch(batch.base_sequence, last_sequence, base_offset, last_offset, timestamp_ms)
-        state.learn(batch.producer_id, batch.producer_epoch, produced, now_ms=self._disk.uptime_ms)
+    def _index(self, active: Segment, abort: Abort) -> None:
+        transactions = self.transactions
+        if transactions is not None and transactions.first_abort_offset == abort.marker_offset:
+            active.aborts.complete()
+        active.aborts.add(abort)
 
     def expire(self, before_ms: int) -> None:
         """Forget producers whose last append was before `before_ms` by `Disk.uptime_ms`."""
@@ -198,15 +196,18 @@ class LogProducers:
         if batch.producer_id < 0:
             return
         self.end_offset = max(self.end_offset, batch.next_offset)
+        self.has_transactions = self.has_transactions or batch.is_transactional
         if batch.base_offset < self._known_from:
             return  # it is in the snapshot
         if self._state is None:
             self._state = ProducerState()
-        self._note(self._state, batch, batch.base_offset, batch.last_offset, batch.max_timestamp)
+        note_batch(self._state, batch, batch.base_offset, batch.max_timestamp, now_ms=self._disk.uptime_ms)
         self._unsaved_batches += 1
 
-    def end_scan(self, log_end_offset: int) -> None:
-        """Delete snapshots beyond the log's end, durably."""
+    def end_scan(self, log_end_offset: int, *, has_holes: bool) -> None:
+        """Delete snapshots beyond the log's end, durably. `has_holes`: the scan may have passed missing offsets."""
+        if has_holes and self.has_transactions:  # a marker may be missing, which only a `Replay` allows for
+            self.end_offset, self._state = log_end_offset, None
         if self._snapshots and self._snapshots[-1] > log_end_offset:
             remove_snapshots_beyond(self._disk.storage, self._folder, log_end_offset)
             self._snapshots = tuple(known for known in self._snapshots if known <= log_end_offset)
@@ -233,6 +234,7 @@ class LogProducers:
         """Start with an empty log whose next offset is `offset`."""
         self._state = ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN if offset else NOTHING_FORGOTTEN)
         self._known_from = self.end_offset = offset
+        self.has_transactions = False
         self._unsaved_batches = 0
 
     # ---- snapshots
@@ -253,9 +255,11 @@ class LogProducers:
         newest = max([0, *snapshots, *(offset for offset in self._due if offset <= base_offset)])
         if newest < min(base_offset, self.end_offset):
             try:
-                _, state, _ = self._state_at(base_offset, list(segments), snapshots)
+                state = self._replay_to(base_offset, list(segments), snapshots).state
             except OSError as error:
                 raise read_refusal(self._folder, error) from error
+            if state.transactions is not None:
+                state.transactions.settle(base_offset)
             self._due = {**self._due, base_offset: state}
 
     def take_snapshot_if_new(self, segments: Segments, offset: int, *, batches_min: int = SNAPSHOT_BATCHES) -> None:
@@ -287,36 +291,3 @@ class LogProducers:
     def cancel_save(self) -> None:
         """Make the snapshots due again."""
         self._due, self._saving = {**self._saving, **self._due}, NOTHING
-
-
-def _check_crc(segment: Segment, head: BatchHead) -> None:
-    """Check the CRC of a batch with an unexpected header; raises BrokenHeadersError (S13)."""
-    if intact_batch_at(segment.read_at, head.position, segment.size_bytes, head.base_offset) is None:
-        raise BrokenHeadersError(segment, BrokenBatchError(head.position, "the CRC does not match the bytes"))
-
-
-def _heads(
-    segments: Sequence[Segment], offset: int, end_offset: int, end_position: int | None
-) -> Iterator[tuple[Segment, BatchHead]]:
-    """Yield the batch headers from `offset` to `end_offset`, without the gaps; raises BrokenHeadersError at new damage.
-
-    In the last segment it stops at `end_position`, after which there may be a torn tail.
-    """
-    for segment in segments if offset < end_offset else ():
-        if segment.next_offset <= offset or segment.base_offset >= end_offset:
-            continue
-        end = end_position if segment is segments[-1] else None
-        try:
-            first = segment.locate(offset) if offset > segment.base_offset else None
-            position, base_offset = (0, segment.base_offset) if first is None else (first.position, first.base_offset)
-            if end is not None and position >= end:
-                return
-            for head in segment.heads(position, base_offset):
-                if head.base_offset >= end_offset:
-                    break
-                if head.base_offset >= offset:
-                    yield segment, head
-                if head.next_offset >= end_offset or (end is not None and head.position + head.size_bytes >= end):
-                    break
-        except BrokenBatchError as broken:
-            raise BrokenHeadersError(segment, broken) from broken

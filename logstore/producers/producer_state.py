@@ -13,7 +13,10 @@ are in `ProducerEntry.run`.
 
 A producer expires `producer.id.expiration.ms` after its last append. Kafka compares its newest record's timestamp with
 the wall clock; here a monotonic clock counts (S20), so neither clock jumps nor old timestamps turn a retry into a
-second record. The time starts again with each restart.
+second record. The time starts again with each restart. A producer with an open transaction is never forgotten (T1).
+
+A marker takes no sequence: sequences go on after a marker of the same epoch, and begin at 0 after one of a higher
+epoch, which fences the older ones (T4). The batches of a group coordinator have no sequences either.
 """
 
 from __future__ import annotations
@@ -23,12 +26,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from crc32c import crc32c
 
+from logstore.producers.transactions import Transactions
 from wire.errors import ErrorCode, RefusedError
+from wire.markers import NO_COORDINATOR_EPOCH
 from wire.record_batch import SEQUENCE_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from logstore.segments.aborted_transactions import Abort
+    from wire.markers import Marker
     from wire.record_batch import RecordBatch
 
 BATCHES_REMEMBERED: Final = 5
@@ -36,15 +43,19 @@ BATCHES_REMEMBERED: Final = 5
 PRODUCERS_MAX: Final = 10_000
 """Producers per log: about 12 MB. Those with the oldest last append are forgotten first."""
 RUN_MAX: Final = SEQUENCE_MAX // 2
+UNKNOWN_RUN: Final = -1
 UNPLACED: Final = -1
 NOTHING_FORGOTTEN: Final = -1
 ANYTHING_FORGOTTEN: Final = 2**63 - 1
 
 # Kafka's file also begins with version (1 or 2) and CRC32C of the rest; it holds one batch per producer.
 SNAPSHOT_VERSION: Final = 1001
+TRANSACTIONS_VERSION: Final = 1002
+"""Only for logs with transactions, so that releases without them can read the snapshots of all others."""
 _SNAPSHOT_HEAD: Final = struct.Struct(">hIqI")  # version crc forgotten_up_to producers
 _PRODUCER: Final = struct.Struct(">qhiB")  # producer_id epoch run batches
 _BATCH: Final = struct.Struct(">iiqqq")
+_COORDINATOR_WRITES: Final = struct.Struct(">iqqq")
 _CRC_END: Final = 6
 
 
@@ -62,10 +73,23 @@ class ProducedBatch(NamedTuple):
     timestamp_ms: int
 
 
+class CoordinatorWrites(NamedTuple):
+    """What coordinators wrote in a producer's name: its last marker, and its last batch without a sequence."""
+
+    coordinator_epoch: int
+    marker_offset: int
+    last_offset: int
+    timestamp_ms: int
+
+
+NO_WRITES: Final = CoordinatorWrites(NO_COORDINATOR_EPOCH, UNPLACED, UNPLACED, -1)
+
+
 class ProducerEntry(NamedTuple):
-    """One producer: the last batches of its newest epoch, oldest first, never empty.
+    """One producer: the last batches of its newest epoch, oldest first; none if only coordinators wrote in it.
 
     `run`: the number of consecutive sequences in the log up to the newest one, at most half of all sequences.
+    UNKNOWN_RUN: this log may have forgotten batches of the epoch, so any sequence may be the next.
     `last_append_ms`: the time of the last append, by the owner's monotonic clock.
     """
 
@@ -73,10 +97,17 @@ class ProducerEntry(NamedTuple):
     batches: tuple[ProducedBatch, ...]
     run: int
     last_append_ms: int
+    coordinated: CoordinatorWrites = NO_WRITES
+
+    @property
+    def last_timestamp_ms(self) -> int:
+        if self.batches and self.batches[-1].last_offset > self.coordinated.last_offset:
+            return self.batches[-1].timestamp_ms
+        return self.coordinated.timestamp_ms
 
     @property
     def next_sequence(self) -> int:
-        return (self.batches[-1].last_sequence + 1) & SEQUENCE_MAX
+        return (self.batches[-1].last_sequence + 1) & SEQUENCE_MAX if self.batches else 0
 
     def duplicate_of(self, batch: RecordBatch) -> ProducedBatch | None:
         """Find the remembered batch with the same sequences."""
@@ -94,7 +125,7 @@ class ProducerEntry(NamedTuple):
 class ProducerState:
     """The producers that one log remembers."""
 
-    __slots__ = ("entries", "forgotten_up_to")
+    __slots__ = ("entries", "forgotten_up_to", "transactions")
 
     def __init__(
         self, entries: dict[int, ProducerEntry] | None = None, *, forgotten_up_to: int = NOTHING_FORGOTTEN
@@ -102,10 +133,17 @@ class ProducerState:
         """`forgotten_up_to`: the greatest producer id that was ever forgotten here."""
         self.entries = entries if entries is not None else {}
         self.forgotten_up_to = forgotten_up_to
+        self.transactions: Transactions | None = None
+        """None until the log has a transactional batch."""
 
     def copy(self) -> ProducerState:
         """An independent copy; the entries are shared immutable values."""
-        return ProducerState(dict(self.entries), forgotten_up_to=self.forgotten_up_to)
+        other = ProducerState(dict(self.entries), forgotten_up_to=self.forgotten_up_to)
+        other.transactions = None if self.transactions is None else self.transactions.copy()
+        return other
+
+    def is_in_transaction(self, producer_id: int) -> bool:
+        return self.transactions is not None and producer_id in self.transactions.open
 
     # ---- before an append
 
@@ -114,8 +152,46 @@ class ProducerState:
 
         RefusedError, nothing may be written: OUT_OF_ORDER_SEQUENCE_NUMBER (a gap, or duplicates together with new
         batches), DUPLICATE_SEQUENCE_NUMBER (written too long ago to know the offset), INVALID_PRODUCER_EPOCH (fenced by
-        a newer epoch).
+        a newer epoch), INVALID_TXN_STATE (not a part of its producer's open transaction).
         """
+        duplicates = self._duplicates(batches)
+        if duplicates is None and self.transactions is not None:
+            for batch in batches:
+                self._check_joins_transaction(batch)
+        return duplicates
+
+    def check_marker(self, marker: Marker, *, bumps_epoch: bool) -> None:
+        """Raise INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED for an outdated marker.
+
+        `bumps_epoch`: the marker has a higher epoch than its transaction (KIP-890). An open transaction of the marker's
+        own epoch is then the next one, which a late copy of the marker must not end.
+        """
+        known = self.entries.get(marker.producer_id)
+        if known is None:
+            return
+        name = f"the marker of producer_id {marker.producer_id}, producer_epoch {marker.producer_epoch}"
+        is_late = bumps_epoch and marker.producer_epoch == known.epoch and self.is_in_transaction(marker.producer_id)
+        if marker.producer_epoch < known.epoch or is_late:
+            raise RefusedError(ErrorCode.INVALID_PRODUCER_EPOCH, f"{name} is fenced by writes of epoch {known.epoch}")
+        if marker.coordinator_epoch < known.coordinated.coordinator_epoch:
+            raise RefusedError(
+                ErrorCode.TRANSACTION_COORDINATOR_FENCED,
+                f"{name} has coordinator_epoch {marker.coordinator_epoch}, and the last one had"
+                f" {known.coordinated.coordinator_epoch}",
+            )
+
+    def _check_joins_transaction(self, batch: RecordBatch) -> None:
+        if not self.is_in_transaction(batch.producer_id):
+            return
+        epoch = self.entries[batch.producer_id].epoch
+        if not batch.is_transactional or batch.producer_epoch != epoch:
+            raise RefusedError(
+                ErrorCode.INVALID_TXN_STATE,
+                f"{_producer_name(batch)} is no part of the producer's open transaction of epoch {epoch}: commit or"
+                " abort that first",
+            )
+
+    def _duplicates(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
         if len(batches) == 1:
             duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
             return None if duplicate is None else [duplicate]
@@ -139,17 +215,17 @@ class ProducerState:
         if batch.producer_id < 0:
             return None
         if known is None:
-            if batch.base_sequence and batch.producer_id > self.forgotten_up_to:
+            if batch.base_sequence > 0 and batch.producer_id > self.forgotten_up_to:
                 raise _out_of_order(f"{_producer_name(batch)} is not known here: its first sequence must be 0")
             return None
         if batch.producer_epoch != known.epoch:
             _check_epoch(batch, known)
             return None
-        if batch.base_sequence == known.next_sequence:
+        if batch.base_sequence == known.next_sequence or batch.base_sequence < 0 or known.run == UNKNOWN_RUN:
             return None
         duplicate = known.duplicate_of(batch)
         if duplicate is None:
-            if known.has_written(batch):
+            if known.batches and known.has_written(batch):
                 raise RefusedError(
                     ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
                     f"{_producer_name(batch)} was written before the last {BATCHES_REMEMBERED} batches of its producer:"
@@ -175,13 +251,59 @@ class ProducerState:
     def learn(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
         """Add a batch that is in the log, whatever `check` would say."""
         known = self.entries.get(producer_id)
-        if known is None and len(self.entries) >= PRODUCERS_MAX:
-            self.forget_oldest(PRODUCERS_MAX // 10)
+        if known is None:
+            self._make_space()
         self.entries[producer_id] = entry_after(known, epoch, batch, last_append_ms=now_ms)
+
+    def learn_transactional(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
+        """Add a batch of a transaction, from its producer or from a group coordinator."""
+        if batch.base_sequence >= 0:
+            self.learn(producer_id, epoch, batch, now_ms=now_ms)
+        else:
+            last = self.coordinator_writes(producer_id)
+            writes = last._replace(last_offset=batch.last_offset, timestamp_ms=batch.timestamp_ms)
+            self._learn_coordinated(producer_id, epoch, writes, now_ms)
+        self._used_transactions().begin(producer_id, batch.base_offset, now_ms=now_ms)
+
+    def learn_marker(self, marker: Marker, *, offset: int, timestamp_ms: int, now_ms: int) -> Abort | None:
+        """Add a marker; returns the transaction that it aborts, if any."""
+        writes = CoordinatorWrites(marker.coordinator_epoch, offset, offset, timestamp_ms)
+        self._learn_coordinated(marker.producer_id, marker.producer_epoch, writes, now_ms)
+        return self._used_transactions().end(marker.producer_id, offset, commits=marker.commits)
+
+    def coordinator_writes(self, producer_id: int) -> CoordinatorWrites:
+        known = self.entries.get(producer_id)
+        return NO_WRITES if known is None else known.coordinated
+
+    def _learn_coordinated(self, producer_id: int, epoch: int, writes: CoordinatorWrites, now_ms: int) -> None:
+        known = self.entries.get(producer_id)
+        if known is None:
+            entry = ProducerEntry(epoch, (), 0 if producer_id > self.forgotten_up_to else UNKNOWN_RUN, now_ms, writes)
+            self._make_space()
+        elif known.epoch == epoch:
+            entry = ProducerEntry(epoch, known.batches, known.run, now_ms, writes)
+        else:
+            entry = ProducerEntry(epoch, (), 0, now_ms, writes)
+        self.entries[producer_id] = entry
+
+    def _used_transactions(self) -> Transactions:
+        if self.transactions is None:
+            self.transactions = Transactions()
+        return self.transactions
+
+    # ---- forgetting
+
+    def _make_space(self) -> None:
+        open_count = 0 if self.transactions is None else len(self.transactions.open)
+        if len(self.entries) - open_count >= PRODUCERS_MAX:
+            self.forget_oldest(PRODUCERS_MAX // 10)
+
+    def _forgettable(self) -> list[int]:
+        return [producer_id for producer_id in self.entries if not self.is_in_transaction(producer_id)]
 
     def expire(self, before_ms: int) -> int:
         """Forget producers whose last append was before `before_ms`; returns their number."""
-        return self._forget([key for key, entry in self.entries.items() if entry.last_append_ms < before_ms])
+        return self._forget([key for key in self._forgettable() if self.entries[key].last_append_ms < before_ms])
 
     def accept_unknown_producers(self) -> None:
         """Accept any sequence from unknown producers (KIP-360), because compaction removed batches."""
@@ -189,7 +311,7 @@ class ProducerState:
 
     def forget_oldest(self, count: int) -> int:
         """Forget the `count` producers with the oldest last append."""
-        return self._forget(sorted(self.entries, key=lambda key: self.entries[key].last_append_ms)[:count])
+        return self._forget(sorted(self._forgettable(), key=lambda key: self.entries[key].last_append_ms)[:count])
 
     def _forget(self, producer_ids: Iterable[int]) -> int:
         count = 0
@@ -207,7 +329,13 @@ class ProducerState:
         for producer_id, entry in sorted(self.entries.items()):
             parts.append(_PRODUCER.pack(producer_id, entry.epoch, entry.run, len(entry.batches)))
             parts += [_BATCH.pack(*batch) for batch in entry.batches]
-        parts[0] = _SNAPSHOT_HEAD.pack(SNAPSHOT_VERSION, 0, self.forgotten_up_to, len(self.entries))
+            if self.transactions is not None:
+                parts.append(_COORDINATOR_WRITES.pack(*entry.coordinated))
+        version = SNAPSHOT_VERSION
+        if self.transactions is not None:
+            version = TRANSACTIONS_VERSION
+            parts.append(self.transactions.render())
+        parts[0] = _SNAPSHOT_HEAD.pack(version, 0, self.forgotten_up_to, len(self.entries))
         data = bytearray(b"".join(parts))
         struct.pack_into(">I", data, 2, crc32c(memoryview(data)[_CRC_END:]))
         return bytes(data)
@@ -218,9 +346,9 @@ class ProducerState:
         if len(data) < _SNAPSHOT_HEAD.size:
             raise SnapshotError(f"{len(data)} bytes are no snapshot")
         version, crc, forgotten_up_to, count = _SNAPSHOT_HEAD.unpack_from(data)
-        if version != SNAPSHOT_VERSION or crc != crc32c(memoryview(data)[_CRC_END:]):
+        if version not in (SNAPSHOT_VERSION, TRANSACTIONS_VERSION) or crc != crc32c(memoryview(data)[_CRC_END:]):
             raise SnapshotError(f"version {version}, or the CRC does not match the bytes")
-        entries = {}
+        state = cls(forgotten_up_to=forgotten_up_to)
         at = _SNAPSHOT_HEAD.size
         try:
             for _ in range(count):
@@ -228,22 +356,31 @@ class ProducerState:
                 at += _PRODUCER.size
                 known = tuple(ProducedBatch(*_BATCH.unpack_from(data, at + i * _BATCH.size)) for i in range(batches))
                 at += batches * _BATCH.size
-                entries[producer_id] = ProducerEntry(epoch, known, run, now_ms)
+                writes = NO_WRITES
+                if version == TRANSACTIONS_VERSION:
+                    writes = CoordinatorWrites(*_COORDINATOR_WRITES.unpack_from(data, at))
+                    at += _COORDINATOR_WRITES.size
+                state.entries[producer_id] = ProducerEntry(epoch, known, run, now_ms, writes)
+            if version == TRANSACTIONS_VERSION:
+                state.transactions = Transactions.parse(data[at:], now_ms=now_ms)
+                return state
         except struct.error as error:
             raise SnapshotError(str(error)) from None
-        if at != len(data) or not all(entry.batches for entry in entries.values()):
+        if at != len(data) or not all(entry.batches for entry in state.entries.values()):
             raise SnapshotError("the counts do not fit the bytes")
-        return cls(entries, forgotten_up_to=forgotten_up_to)
+        return state
 
 
 def entry_after(known: ProducerEntry | None, epoch: int, batch: ProducedBatch, *, last_append_ms: int) -> ProducerEntry:
     """A producer's entry after one more batch."""
     run = ((batch.last_sequence - batch.base_sequence) & SEQUENCE_MAX) + 1
-    if known is None or known.epoch != epoch:
-        return ProducerEntry(epoch, (batch,), run, last_append_ms)
+    if known is None or known.epoch != epoch or not known.batches:
+        return ProducerEntry(epoch, (batch,), run, last_append_ms, NO_WRITES if known is None else known.coordinated)
     if batch.base_sequence == known.next_sequence:
         run = min(known.run + run, RUN_MAX)
-    return ProducerEntry(epoch, (*known.batches[1 - BATCHES_REMEMBERED :], batch), run, last_append_ms)
+    return ProducerEntry(
+        epoch, (*known.batches[1 - BATCHES_REMEMBERED :], batch), run, last_append_ms, known.coordinated
+    )
 
 
 def _check_epoch(batch: RecordBatch, known: ProducerEntry) -> None:
@@ -252,7 +389,7 @@ def _check_epoch(batch: RecordBatch, known: ProducerEntry) -> None:
             ErrorCode.INVALID_PRODUCER_EPOCH,
             f"{_producer_name(batch)} is fenced by epoch {known.epoch}: request a new producer id",
         )
-    if batch.base_sequence:
+    if batch.base_sequence > 0:
         raise _out_of_order(f"{_producer_name(batch)} begins an epoch: its first sequence must be 0")
 
 

@@ -48,6 +48,7 @@ class BatchHead(NamedTuple):
     producer_id: int
     producer_epoch: int
     base_sequence: int
+    attributes: int
 
 
 def walk_heads(
@@ -75,14 +76,14 @@ def head_at(window: bytes, at: int, position: int, end: int) -> BatchHead:
     if len(window) - at < HEADER_BYTES:
         raise BrokenBatchError(position, f"{len(window) - at} bytes remain, a header has {HEADER_BYTES}")
     head: _Head = HEAD.unpack_from(window, at)
-    base_offset, length, epoch, magic, _, _, last_delta, _, max_time_ms, producer_id, producer_epoch, sequence = head
+    base_offset, length, epoch, magic, _, bits, last_delta, _, max_time_ms, producer_id, producer_epoch, sequence = head
     if magic != 2 or length < BATCH_LENGTH_MIN or last_delta < 0 or base_offset < 0:
         raise BrokenBatchError(position, f"no batch header: magic {magic}, length {length}, offset {base_offset}")
     if position + LENGTH_END + length > end:
         raise BrokenBatchError(position, f"a batch of {LENGTH_END + length} bytes, {end - position} remain")
     next_offset = base_offset + last_delta + 1
     producer = producer_id, producer_epoch, sequence
-    return BatchHead(position, LENGTH_END + length, base_offset, next_offset, epoch, max_time_ms, *producer)
+    return BatchHead(position, LENGTH_END + length, base_offset, next_offset, epoch, max_time_ms, *producer, bits)
 
 
 def check_offset(position: int, base_offset: int, expected_offset: int, *, may_have_holes: bool) -> None:

@@ -1,4 +1,4 @@
-"""One segment: a log file of batches with its offset and time index, `%020d.log/.index/.timeindex`.
+"""One segment: a log file of batches with its indexes, `%020d.log/.index/.timeindex/.txnindex`.
 
 An append is one pwrite at `size_bytes`; after a failed write the segment truncates the file (S19). Lookups check every
 index entry against the log, and rebuild both indexes if one is wrong. Invariants: batches follow each other from byte 0
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from logstore.files.disk import read_refusal, storage_refusal
 from logstore.files.open_files import OpenFile
+from logstore.segments.aborted_transactions import AbortIndex
 from logstore.segments.batch_walk import BrokenBatchError, head_at, scan_batches, walk_heads
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.time_index import TimeIndex
@@ -52,6 +53,7 @@ class Segment:
         "_indexed_position",
         "_max_timestamp_ms",
         "_max_timestamp_offset",
+        "aborts",
         "base_offset",
         "disk",
         "file",
@@ -85,6 +87,7 @@ class Segment:
         self.file = OpenFile(stem + LOG_SUFFIX)
         self.offset_index = OffsetIndex(disk.storage, stem)
         self.time_index = TimeIndex(disk.storage, stem)
+        self.aborts = AbortIndex(disk.storage, stem, base_offset)
         self.gaps: tuple[Gap, ...] = ()
         self._first_timestamp_ms = UNKNOWN
         self._max_timestamp_ms = UNKNOWN
@@ -181,6 +184,7 @@ class Segment:
 
     def create_file(self) -> None:
         self.disk.open_files.handle(self.file, create=True)
+        self.aborts.complete()
         self._indexed_position = 0
         self._max_timestamp_ms = NO_TIMESTAMP
 
@@ -295,6 +299,7 @@ class Segment:
         (S3).
         """
         self.disk.storage.drop_clean_pages(self.disk.open_files.handle(self.file), position)
+        self.aborts.truncate_to(next_offset)
         size_bytes, gaps = self.size_bytes, self.gaps
         self.forget_from(position, next_offset)
         self.size_bytes = position

@@ -14,6 +14,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from logstore.files.disk import DELETED_SUFFIX
+from logstore.segments.aborted_transactions import TXNINDEX_SUFFIX
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 CLEANED_SUFFIX: Final = ".cleaned"
 _SWAP: Final = re.compile(r"([0-9]{20})-([0-9]{20})\.swap")
 _INDEX_SUFFIXES: Final = (OffsetIndex.SUFFIX, TimeIndex.SUFFIX)
+_SEGMENT_SUFFIXES: Final = (LOG_SUFFIX, TXNINDEX_SUFFIX, *_INDEX_SUFFIXES)
 
 
 def stem(folder: str, base_offset: int) -> str:
@@ -53,7 +55,7 @@ def finish_swaps(storage: Storage, folder: str, names: Iterable[str]) -> bool:
     for name, base_offset, next_offset in found:
         for old in sorted(names):
             digits, dot, suffix = old.partition(".")
-            is_segment = dot + suffix in (LOG_SUFFIX, *_INDEX_SUFFIXES) and len(digits) == 20 and digits.isdigit()
+            is_segment = dot + suffix in _SEGMENT_SUFFIXES and len(digits) == 20 and digits.isdigit()
             if is_segment and base_offset <= int(digits) < next_offset:
                 storage.rename(f"{folder}/{old}", f"{folder}/{old}{DELETED_SUFFIX}")
         take_place(storage, folder, f"{folder}/{name}", base_offset)

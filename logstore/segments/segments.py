@@ -79,7 +79,8 @@ def discard_segments(disk: Disk, segments: Iterable[Segment]) -> None:
     hidden = []
     for segment in segments:
         segment.close()
-        for path in (segment.file.path, segment.offset_index.path, segment.time_index.path):
+        # The index of aborts first: a later segment of this name would take it for its own.
+        for path in (segment.aborts.path, segment.file.path, segment.offset_index.path, segment.time_index.path):
             try:
                 disk.storage.rename(path, path + DELETED_SUFFIX)
             except FileNotFoundError:

@@ -53,7 +53,7 @@ class FakeReplica:
     def on_follower_left(self, broker_id, *, is_disconnected):
         self.left.append((broker_id, is_disconnected))
 
-    def fetch_now(self, offset, *, max_bytes, at_least_one, current_leader_epoch, last_fetched_epoch):
+    def fetch_now(self, offset, *, max_bytes, at_least_one, **_):
         return self._read(offset, self.high_watermark, max_bytes, at_least_one)
 
     def fetch_as_follower(self, *, broker_id, broker_epoch, fetch_offset, max_bytes, at_least_one, is_read_again, **_):

@@ -163,7 +163,7 @@ def test_one_flipped_bit_anywhere_that_the_crc_covers_is_noticed():
         ({"producer_id": 5, "base_sequence": 1}, ErrorCode.INVALID_RECORD),
         ({"producer_id": 5, "producer_epoch": 1, "base_sequence": -2}, ErrorCode.INVALID_RECORD),
         ({"producer_id": -2, "producer_epoch": 1, "base_sequence": 1}, ErrorCode.INVALID_RECORD),
-        ({"attributes": 0x10, "producer_id": 5, "producer_epoch": 0, "base_sequence": 0}, ErrorCode.INVALID_RECORD),
+        ({"attributes": 0x10, "producer_id": 5, "producer_epoch": 0, "base_sequence": -1}, ErrorCode.INVALID_RECORD),
         ({"attributes": 0x20, "producer_id": 5, "producer_epoch": 0, "base_sequence": 0}, ErrorCode.INVALID_RECORD),
     ],
 )

@@ -1,7 +1,6 @@
-"""DescribeProducers 0: the idempotent producers of partitions, with their last sequence (KIP-664).
+"""DescribeProducers 0: the producers of partitions, with their last sequence and open transaction (KIP-664).
 
-Every broker with a replica answers, for `kafka-transactions describe-producers --broker-id`. Transactions are not
-supported, so there is neither a coordinator epoch nor an open transaction.
+Every broker with a replica answers, for `kafka-transactions describe-producers --broker-id`.
 """
 
 import asyncio
@@ -19,8 +18,9 @@ from wire.messages.describe_producers import (
     DescribeProducersTopicResult,
 )
 from wire.messages.headers import RequestHeader
+from wire.record_batch import NO_SEQUENCE
 
-NO_COORDINATOR: Final = -1
+NO_TRANSACTION: Final = -1
 
 
 def handle(
@@ -45,12 +45,18 @@ def _partition(node: KafkaNode, name: str, partition: int) -> DescribeProducersP
         check_name(name)
         replica = node.replica(topic_by_name(node.image, name).topic_id, partition)
         state = replica.log.known_producers()
+        first_offsets = {one.producer_id: one.first_offset for one in replica.log.open_transactions()}
     except RefusedError as refused:
         return DescribeProducersPartitionResult(partition, code_by_name(refused.code), refused.message)
-    producers = []
-    for producer_id, entry in state.entries.items():
-        last = entry.batches[-1]
-        producers.append(
-            ActiveProducer(producer_id, entry.epoch, last.last_sequence, last.timestamp_ms, NO_COORDINATOR)
+    producers = [
+        ActiveProducer(
+            producer_id,
+            entry.epoch,
+            entry.batches[-1].last_sequence if entry.batches else NO_SEQUENCE,
+            entry.last_timestamp_ms,
+            entry.coordinated.coordinator_epoch,
+            first_offsets.get(producer_id, NO_TRANSACTION),
         )
+        for producer_id, entry in state.entries.items()
+    ]
     return DescribeProducersPartitionResult(partition, active_producers=producers)

@@ -1,11 +1,14 @@
 """Fetch 4-18: record batches from partitions that this broker leads, for consumers and followers.
 
-4: isolation (there are no transactions). 5: log start offsets. 7: fetch sessions (KIP-227). 9: the client's leader
+4: the isolation level (KIP-98). 5: log start offsets. 7: fetch sessions (KIP-227). 9: the client's leader
 epoch (KIP-320). 11: rack (only leaders are read). 12: flexible; divergence (KIP-595). 13: topic ids instead of names
 (KIP-516). 15: a follower's id and broker epoch (KIP-903). 16: the current leader (KIP-951). 17: directory ids, which
 are not used. 18: the follower's high watermark (KIP-1166), which does not speed up the answer here.
 
-Consumers read up to the high watermark, followers up to the log end. A follower (S9) must be a registered broker in its
+Consumers read up to the high watermark. With read_committed they read up to the last stable offset, and drop the
+batches of the aborted transactions that the answer lists (T1).
+
+Followers read up to the log end. A follower (S9) must be a registered broker in its
 current epoch, use the replication listener and version 15 or later, and present its own certificate if one is demanded;
 after a login as a broker any certificate will do. Other requests of a follower are refused as a whole, without any
 effect, and logged once. The partition's leader checks that the follower is assigned.
@@ -95,6 +98,7 @@ class _Fetch:
         request, context = self._request, self._caller.listener.context
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max)
         if self.fetched.follower is None:
+            self.fetched.set_isolation(committed_only=request.isolation_level == READ_COMMITTED)
             max_bytes = min(max_bytes, context.bytes_in_flight.answer_bytes_max)
             if context.node.quota_usage.is_active:
                 client = quota_client(self._caller.identity, self._client_id)
@@ -189,20 +193,21 @@ class _Fetch:
             for topic, found in by_topic.items()
         ]
 
-    @property
-    def _aborted_transactions(self) -> list[AbortedTransaction] | None:
-        """The aborted transactions, of which there are none; null for consumers that read uncommitted records."""
-        return [] if self._request.isolation_level == READ_COMMITTED else None
+    def _aborted_transactions(self, aborted: tuple[tuple[int, int], ...]) -> list[AbortedTransaction] | None:
+        """Null for consumers that read uncommitted records."""
+        if self._request.isolation_level != READ_COMMITTED:
+            return None
+        return [AbortedTransaction(producer_id, first_offset) for producer_id, first_offset in aborted]
 
     def _partition(self, index: int, fetched: Fetched) -> PartitionData:
         return PartitionData(
             index,
             0,
             fetched.high_watermark,
-            fetched.high_watermark,  # the last stable offset
+            fetched.last_stable_offset,
             fetched.log_start_offset,
             NO_DIVERGENCE if fetched.diverging is None else EpochEndOffset(*fetched.diverging),
-            aborted_transactions=self._aborted_transactions,
+            aborted_transactions=self._aborted_transactions(fetched.aborted),
             records=fetched.slice.data,
         )
 
@@ -219,7 +224,7 @@ class _Fetch:
             high_watermark=-1,
             log_start_offset=refused.earliest if isinstance(refused, OffsetOutOfRangeError) else -1,
             current_leader=leader,
-            aborted_transactions=self._aborted_transactions,
+            aborted_transactions=self._aborted_transactions(()),
             records=b"",
         )
 

@@ -1,11 +1,12 @@
 """ListOffsets 1-11: the offset for a timestamp, or of either end of a partition.
 
-1: one offset per partition. 2: isolation (no effect without transactions). 4: leader epochs. 5: OFFSET_NOT_AVAILABLE
+1: one offset per partition. 2: the isolation level (KIP-98). 4: leader epochs. 5: OFFSET_NOT_AVAILABLE
 (KIP-207). 6: flexible. 7: the record with the greatest timestamp (KIP-734). 8, 9, 11: the ends of tiered storage
 (KIP-405, KIP-1005, KIP-1023), answered as by Kafka without tiering. 10: a timeout, which has no effect.
 
 Consumers see the log up to the high watermark, followers (replica_id from 0 on) and debuggers (-2) up to its end. If
 only the leader's own fsync holds back the high watermark, a consumer's request for the end waits for it (`own_syncs`).
+With read_committed a consumer sees the log up to the last stable offset.
 """
 
 import asyncio
@@ -13,6 +14,7 @@ from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
 from api.kafka.leaders import NO_EPOCH, code_by_name, led_replica, topic_by_name
+from api.kafka.records.fetch import READ_COMMITTED
 from broker.replication.own_syncs import own_syncs
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
@@ -55,7 +57,9 @@ NOTHING: Final = _FoundOffset(-1, -1, NO_EPOCH)
 def handle(
     caller: Caller, header: RequestHeader, request: ListOffsetsRequest
 ) -> ListOffsetsResponse | asyncio.Future[ListOffsetsResponse]:
-    finder = _OffsetFinder(caller, header.api_version, request.replica_id)
+    finder = _OffsetFinder(
+        caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED
+    )
     answer = _answer(finder, request)
     return asyncio.ensure_future(_answer_later(finder, request)) if finder.unsynced else answer
 
@@ -85,12 +89,13 @@ def _refusal(query: ListOffsetsPartition, code: ErrorCode) -> ListOffsetsPartiti
 class _OffsetFinder:
     """Answers the queries of one request."""
 
-    def __init__(self, caller: Caller, version: int, replica_id: int) -> None:
+    def __init__(self, caller: Caller, version: int, replica_id: int, *, committed_only: bool = False) -> None:
         self.caller = caller
         self.unsynced: list[Replica] = []
         """Replicas whose high watermark will rise after the leader's own fsync."""
         self._version = version
         self._is_consumer = replica_id == CONSUMER
+        self._committed_only = committed_only and self._is_consumer
         self._image = caller.listener.context.node.image
 
     def __call__(self, name: str, query: ListOffsetsPartition) -> ListOffsetsPartitionResponse:
@@ -128,7 +133,7 @@ class _OffsetFinder:
                 timestamp = max((segment.max_timestamp_ms for segment in log.segments), default=-1)
                 if timestamp < 0:
                     return NOTHING
-        found = replica.offset_for_timestamp(timestamp)
+        found = replica.offset_for_timestamp(timestamp, committed_only=self._committed_only)
         if found is None and self._is_consumer:
             self._latest(replica)  # KIP-207: without a high watermark, "not found" could be wrong
         return NOTHING if found is None else _FoundOffset(found.offset, found.timestamp_ms, found.leader_epoch)
@@ -143,4 +148,4 @@ class _OffsetFinder:
                 code if self._version >= NOT_AVAILABLE_SINCE else ErrorCode.LEADER_NOT_AVAILABLE,
                 "a new leader does not know the high watermark yet: try again",
             )
-        return _FoundOffset(replica.high_watermark, -1, epoch)
+        return _FoundOffset(replica.log.readable_end_offset(committed_only=self._committed_only), -1, epoch)

@@ -1,0 +1,264 @@
+"""The role of a replica by the committed metadata: leader or follower, in-sync replicas, and the high watermark.
+
+It drives the leader's core and wakes the requests that wait for the high watermark; `Replica` adds appends and fetches.
+Invariants: the high watermark moves only as the leader says (S2), and a request for another leader epoch is refused
+(S7). The last stable offset passes records only when the high watermark moves, so its readers wait for the same key.
+"""
+
+from functools import partial
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from broker.replication.disk_suspicion import DiskSuspicion
+from broker.replication.divergence import NO_EPOCH
+from broker.replication.leader import FollowerState, PartitionLeader
+from broker.replication.replica_context import ReplicaContext
+from broker.replication.write_admission import is_cut_off
+from logstore.partition_log import PartitionLog
+from metadata.image import Partition
+from metadata.requests import InSyncReplicasChange
+from wire.errors import ErrorCode, RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class ReplicaRole:
+    """A partition's log in its current role; `Replica` is its only subclass."""
+
+    __slots__ = (
+        "_context",
+        "_holds_writes",
+        "_leader",
+        "_suspicion",
+        "counts",
+        "high_watermark_key",
+        "log",
+        "log_end_key",
+        "on_durable",
+        "safe_key",
+    )
+
+    def __init__(self, log: PartitionLog, context: ReplicaContext) -> None:
+        self.log = log
+        self.high_watermark_key = object()  # its hash costs nothing, that of a topic id does
+        """Purgatory key: readers, who wait for this leader's high watermark."""
+        self.safe_key = f"{log.topic_id}-{log.partition} safe"  # the same for each `Replica` of this partition
+        """Purgatory key: writers with acks=all, who wait until their last offset is committed, also after a change of
+        the leader, as long as this log has their records."""
+        self.log_end_key = object()
+        """Purgatory key: followers, who wait for the log end."""
+        self.on_durable: Callable[[ReplicaRole], None] | None = None
+        """Called when a follower's log has been synced."""
+        self._context = context
+        self.counts = context.counts.topic(log.topic_name)
+        self._leader: PartitionLeader | None = None
+        self._holds_writes = False
+        self._suspicion = DiskSuspicion()
+        log.on_durable = self._on_synced
+        log.on_damaged = partial(context.on_damage, self)  # also if the log itself finds the damage (S18)
+
+    def __repr__(self) -> str:
+        return f"Replica({self.name}, {'leader' if self._leader else 'follower'})"
+
+    @property
+    def key(self) -> tuple[UUID, int]:
+        return self.log.key
+
+    @property
+    def name(self) -> str:
+        return self.log.name
+
+    @property
+    def topic(self) -> str:
+        return self.log.topic_name
+
+    @property
+    def partition(self) -> int:
+        return self.log.partition
+
+    @property
+    def is_leader(self) -> bool:
+        return self._leader is not None
+
+    @property
+    def leader_epoch(self) -> int:
+        """The epoch in which this broker leads; -1 if it does not."""
+        return -1 if self._leader is None else self._leader.leader_epoch
+
+    @property
+    def high_watermark(self) -> int:
+        return self.log.high_watermark
+
+    @property
+    def last_stable_offset(self) -> int:
+        return self.log.last_stable_offset
+
+    @property
+    def earliest_offset(self) -> int:
+        return self.log.log_start_offset
+
+    @property
+    def end_once_synced(self) -> int:
+        """The high watermark after a sync of the leader's log (see `own_syncs`)."""
+        leader, log = self._leader, self.log
+        if leader is None or log.durable_end_offset == log.log_end_offset:
+            return log.high_watermark
+        return leader.end_once_durable(log.log_end_offset)
+
+    @property
+    def knows_high_watermark(self) -> bool:
+        """Whether this leader knows how far its predecessor committed: its high watermark has reached the epoch's
+        start.
+
+        Before that, clients get OFFSET_NOT_AVAILABLE for the latest offset (KIP-207).
+        """
+        return self._leader is not None and self.log.high_watermark >= self._leader.epoch_start_offset
+
+    @property
+    def has_enough_in_sync(self) -> bool:
+        """Whether writes with acks=all are admitted (`min.insync.replicas`)."""
+        return self._leader is not None and self._leader.has_enough_in_sync
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether another broker may lead by now (see `write_admission`); reads go on."""
+        return self._leader is not None and is_cut_off(self._leader, self._context)
+
+    def follower_states(self) -> tuple[FollowerState, ...]:
+        """The leader's view of its followers; empty on followers."""
+        return () if self._leader is None else self._leader.follower_states()
+
+    # ---- roles
+
+    def lead(self, state: Partition, *, min_in_sync_replicas: int) -> None:
+        """Lead by this state; within the same leader epoch only the in-sync replicas change (S4)."""
+        leader = self._leader
+        if leader is not None and leader.leader_epoch == state.leader_epoch:
+            self._context.counts.on_in_sync_replicas(len(leader.in_sync_replicas), len(state.in_sync_replicas))
+            leader.on_partition_change(state, min_in_sync_replicas=min_in_sync_replicas)
+            self._show_high_watermark(leader)
+            self._context.purgatory.advance(self.high_watermark_key, self.high_watermark)  # the log start may differ
+            self._context.on_in_sync_change_wanted(self)  # another one may be due since the last request
+            return
+        self.resign()
+        log = self.log
+        self.on_durable = None
+        self._holds_writes = False
+        self._suspicion.clear()
+        self._leader = PartitionLeader(
+            broker_id=self._context.broker_id,
+            state=state,
+            min_in_sync_replicas=min_in_sync_replicas,
+            high_watermark=log.high_watermark,
+            log_end_offset=log.log_end_offset,
+            durable_end_offset=log.durable_end_offset,
+            lag_time_max_ms=self._context.lag_time_max_ms,
+            now_ms=self._now_ms(),
+            epoch_in_service=self._context.epoch_in_service,
+        )
+        self._show_high_watermark(self._leader)
+
+    def resign(self) -> None:
+        """Stop leading. Readers get an error; writers keep waiting, since the next leader may commit their records."""
+        if self._leader is None:
+            return
+        self._leader = None
+        lost = self._context.lost_leadership_error(self.name)
+        self._context.purgatory.fail(self.high_watermark_key, lost)
+        self._context.purgatory.fail(self.log_end_key, lost)
+
+    def abandon(self) -> None:
+        """Neither lead nor follow; the outcome for waiting writers is unknown (S15)."""
+        self.resign()
+        self.fail_writers()
+
+    def fail_writers(self) -> None:
+        """Answer waiting writers with an unknown outcome; idempotent producers retry at the next leader."""
+        self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
+
+    def _require_leader(self, current_leader_epoch: int = NO_EPOCH) -> PartitionLeader:
+        """The leader's core; refuses a request for another leader epoch (S7; -1: any)."""
+        leader = self._leader
+        if leader is None:
+            raise RefusedError(
+                ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                f"broker {self._context.broker_id} does not lead {self.name}: ask its leader",
+            )
+        if current_leader_epoch != NO_EPOCH:
+            leader.check_leader_epoch(current_leader_epoch)
+        return leader
+
+    # ---- following
+
+    def advance_high_watermark(self, high_watermark: int) -> None:
+        """Take over the leader's high watermark, as a follower whose log is a prefix of the leader's."""
+        assert self._leader is None, self
+        if self.log.advance_high_watermark(high_watermark):
+            self._context.purgatory.advance(self.safe_key, self.log.high_watermark)
+
+    def truncate_to(self, offset: int) -> None:
+        """As a follower: remove records that the leader does not have; the outcome for their writers is unknown."""
+        self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
+        self.log.truncate_to(offset)
+
+    def truncate_fully_and_start_at(self, offset: int) -> None:
+        """As a follower: drop all records and start at `offset`."""
+        self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
+        self.log.truncate_fully_and_start_at(offset)
+
+    def hold_writes(self) -> None:
+        """Refuse writes for the rest of this leader epoch: a successor might not get the last ones."""
+        self._holds_writes = True
+
+    def resume_writes(self) -> None:
+        """Undo `hold_writes` if this broker still leads."""
+        self._holds_writes = False
+
+    # ---- in-sync replicas
+
+    def on_follower_left(self, broker_id: int, *, is_disconnected: bool) -> None:
+        """See `PartitionLeader.on_follower_left`."""
+        if self._leader is not None:
+            self._leader.on_follower_left(broker_id, is_disconnected=is_disconnected, now_ms=self._now_ms())
+            if is_disconnected:
+                self._context.on_follower_disconnected(self)
+
+    def wanted_in_sync_change(self) -> InSyncReplicasChange | None:
+        """The leader's due change; it counts as requested until it is answered (S2)."""
+        leader = self._leader
+        if leader is None:
+            return None
+        change = leader.wanted_change(log_end_offset=self.log.log_end_offset, now_ms=self._now_ms())
+        self._show_high_watermark(leader)
+        return None if change is None else change.as_request(*self.key)
+
+    def on_in_sync_change_refused(self, change: InSyncReplicasChange, code: ErrorCode) -> None:
+        """The controller refused the change with this code."""
+        if (leader := self._leader) is not None and leader.leader_epoch == change.leader_epoch:
+            leader.on_change_refused(code, partition_epoch=change.partition_epoch)
+            self._show_high_watermark(leader)
+
+    def on_in_sync_change_unknown(self, change: InSyncReplicasChange) -> None:
+        """The answer to the change was lost."""
+        if (leader := self._leader) is not None and leader.leader_epoch == change.leader_epoch:
+            leader.on_change_unknown(partition_epoch=change.partition_epoch)
+
+    # ---- progress
+
+    def _on_synced(self) -> None:
+        leader = self._leader
+        if leader is None:
+            if self.on_durable is not None:
+                self.on_durable(self)
+        elif leader.on_synced(self.log.durable_end_offset, now_ms=self._now_ms()):
+            self._show_high_watermark(leader)
+
+    def _show_high_watermark(self, leader: PartitionLeader) -> None:
+        if self.log.advance_high_watermark(leader.high_watermark):
+            purgatory, high_watermark = self._context.purgatory, self.log.high_watermark
+            purgatory.advance(self.safe_key, high_watermark)
+            purgatory.advance(self.high_watermark_key, high_watermark)
+
+    def _now_ms(self) -> int:
+        return int(self._context.clock.monotonic_ms())

@@ -1,0 +1,101 @@
+"""Find the aborted transactions of a range of offsets, and repair their indexes from the log.
+
+The producer state knows the offsets of the log's first and last abort, so a log without aborts has no index files, and
+a reader beyond the last abort opens none. A lookup ends where all transactions of its range have ended, however long
+the log is. Invariant (T1): an answer comes from complete indexes only; otherwise the read is refused.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from functools import partial
+from typing import TYPE_CHECKING
+
+from logstore.files.disk import read_refusal, storage_refusal
+from logstore.log.damage import known_transactions, note_damage
+from logstore.producers.replay import BrokenHeadersError
+from logstore.segments.aborted_transactions import BrokenIndexError
+from wire.errors import RefusedError
+
+if TYPE_CHECKING:
+    from logstore.log.log_state import LogState
+    from logstore.producers.transactions import Transactions
+    from logstore.segments.aborted_transactions import Abort
+    from logstore.segments.segment import Segment
+
+
+def find_aborts(log: LogState, offset: int, end_offset: int) -> list[Abort]:
+    """The aborted transactions that overlap [offset, end_offset), by their markers; raises KAFKA_STORAGE_ERROR."""
+    transactions = known_transactions(log)
+    found: list[Abort] = []
+    if transactions is None or transactions.last_abort_offset < offset:
+        return found
+    for segment in log.segments.from_offset(max(offset, transactions.first_abort_offset)):
+        try:
+            aborts, is_last = _search_or_repair(log, segment, transactions, offset, end_offset)
+        except OSError as error:
+            raise read_refusal(segment.aborts.path, error) from error
+        found += aborts
+        if is_last or segment.next_offset > transactions.last_abort_offset:
+            break
+    return found
+
+
+def recover_indexes(log: LogState) -> None:
+    """Complete all indexes at a start, so that no reader waits for it; a lookup repeats what fails here."""
+    with contextlib.suppress(RefusedError, OSError):
+        transactions = known_transactions(log)
+        if transactions is not None and transactions.first_abort_offset >= 0:
+            for segment in log.segments.from_offset(transactions.first_abort_offset):
+                _complete(log, segment, transactions)
+
+
+def _search_or_repair(
+    log: LogState, segment: Segment, transactions: Transactions, offset: int, end_offset: int
+) -> tuple[list[Abort], bool]:
+    for _ in range(2):
+        if not segment.aborts.is_complete:
+            _complete(log, segment, transactions)
+        try:
+            return _search(segment, offset, end_offset)
+        except BrokenIndexError:
+            segment.aborts.clear()
+    raise storage_refusal(f"{segment.aborts.path} does not read as it was written: check the disk")
+
+
+def _search(segment: Segment, offset: int, end_offset: int) -> tuple[list[Abort], bool]:
+    """The segment's entries for the range, and whether later segments have none."""
+    found = []
+    for abort in segment.aborts.from_offset(offset):
+        if abort.first_offset < end_offset:
+            found.append(abort)
+        if abort.stable_offset >= end_offset:
+            return found, True
+    return found, segment.aborts.stable_offset >= end_offset
+
+
+def _complete(log: LogState, segment: Segment, transactions: Transactions) -> None:
+    """Load an index, and add what its file lacks."""
+    index = segment.aborts
+    try:
+        index.load()
+    except BrokenIndexError:
+        index.clear()
+    if index.end_offset > segment.next_offset:
+        index.truncate_to(segment.next_offset)
+    stable_offset = 0
+    if index.end_offset == segment.next_offset or index.end_offset > transactions.last_abort_offset:
+        index.complete()
+    else:
+        aborts, stable_offset = _replay(log, max(index.end_offset, transactions.first_abort_offset), segment)
+        index.complete(aborts)
+    if segment is not log.segments.active and log.disk.failure is None:  # the roll has synced it
+        log.disk.attempt(partial(index.flush, segment.next_offset, stable_offset=stable_offset))
+
+
+def _replay(log: LogState, offset: int, segment: Segment) -> tuple[list[Abort], int]:
+    while True:
+        try:
+            return log.producers.replay_aborts(log.segments, offset, segment.next_offset)
+        except BrokenHeadersError as found:
+            note_damage(log, found.segment, found.broken)

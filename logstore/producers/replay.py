@@ -1,0 +1,163 @@
+"""Bring a producer state up to date from the batch headers of a log.
+
+Markers are read whole. If another header is not what its producer would send next, the CRC of its batch is checked,
+since a bit may have flipped (S13). Where offsets are lost (S18), any open transaction may have lost its marker, and the
+next marker of its producer may be that of another transaction: so its records up to there count as aborted (T1).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logstore.producers.producer_state import UNPLACED, ProducedBatch
+from logstore.segments.batch_walk import BrokenBatchError
+from wire.errors import ErrorCode, RefusedError
+from wire.markers import read_marker
+from wire.record_batch import CONTROL_BIT, SEQUENCE_MAX, TRANSACTIONAL_BIT, RecordBatch
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from logstore.producers.producer_state import ProducerState
+    from logstore.segments.aborted_transactions import Abort
+    from logstore.segments.batch_walk import BatchHead
+    from logstore.segments.segment import Segment
+
+
+class BrokenHeadersError(RefusedError):
+    """KAFKA_STORAGE_ERROR: damage that is not in the segment's gaps yet hides a part of the producer state."""
+
+    def __init__(self, segment: Segment, broken: BrokenBatchError) -> None:
+        super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, f"{segment.file.path} is damaged: {broken}")
+        self.segment = segment
+        self.broken = broken
+
+
+def note_batch(
+    state: ProducerState, batch: RecordBatch | BatchHead, base_offset: int, timestamp_ms: int, *, now_ms: int
+) -> Abort | None:
+    """Add a batch with a producer id, of which a marker must be whole; returns the transaction that it aborts."""
+    attributes = batch.attributes
+    if attributes & CONTROL_BIT:
+        assert isinstance(batch, RecordBatch)
+        marker = read_marker(batch)
+        if marker is None:
+            return None
+        return state.learn_marker(marker, offset=base_offset, timestamp_ms=timestamp_ms, now_ms=now_ms)
+    delta = batch.next_offset - batch.base_offset - 1
+    last_sequence = (batch.base_sequence + delta) & SEQUENCE_MAX
+    produced = ProducedBatch(batch.base_sequence, last_sequence, base_offset, base_offset + delta, timestamp_ms)
+    if attributes & TRANSACTIONAL_BIT:
+        state.learn_transactional(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms)
+    else:
+        state.learn(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms)
+    return None
+
+
+class Replay:
+    """One pass over the headers from `start_offset`, below which `state` is valid."""
+
+    def __init__(self, state: ProducerState, start_offset: int, segments: Sequence[Segment], *, now_ms: int) -> None:
+        self.state = state
+        self.start_offset = start_offset
+        self.batches = 0
+        """The number of batches with a producer id."""
+        self.aborts: list[Abort] = []
+        self._segments = segments
+        self._now_ms = now_ms
+        self._gaps = [gap for segment in segments for gap in segment.gaps if gap.offset < gap.next_offset]
+        self._may_have_holes = any(segment.may_have_holes for segment in segments)
+
+    def run(self, end_offset: int, end_position: int | None) -> None:
+        """Read up to `end_offset`, in the last segment up to `end_position`. Raises OSError, BrokenHeadersError."""
+        state, due_offset = self.state, self.start_offset
+        if due_offset < end_offset:
+            self._forget_removed_transactions(end_position)
+        before: dict[int, tuple[Segment, BatchHead]] = {}
+        for segment, head in _heads(self._segments, due_offset, end_offset, end_position):
+            if head.base_offset > due_offset:
+                state.accept_unknown_producers()
+                self._abort_at_loss(due_offset, head.base_offset)
+            due_offset = head.next_offset
+            batch: RecordBatch | BatchHead = head
+            if head.attributes & CONTROL_BIT:
+                batch = _intact_batch(segment, head)
+            elif not self._is_expected(head):
+                _intact_batch(segment, head)
+                if head.producer_id in before:
+                    _intact_batch(*before[head.producer_id])
+            if head.producer_id >= 0:
+                before[head.producer_id] = segment, head
+                self._keep(note_batch(state, batch, head.base_offset, head.max_timestamp_ms, now_ms=self._now_ms))
+                self.batches += 1
+        if due_offset < end_offset:
+            self._abort_at_loss(due_offset, end_offset)
+
+    def _is_expected(self, head: BatchHead) -> bool:
+        state, producer_id = self.state, head.producer_id
+        uses_transactions = state.transactions is not None and (
+            state.is_in_transaction(producer_id) or state.coordinator_writes(producer_id).marker_offset != UNPLACED
+        )
+        if uses_transactions != bool(head.attributes & TRANSACTIONAL_BIT):
+            return False
+        return state.expects(producer_id, head.producer_epoch, head.base_sequence)
+
+    def _keep(self, abort: Abort | None) -> None:
+        if abort is not None:
+            self.aborts.append(abort)
+
+    def _abort_at_loss(self, offset: int, next_offset: int) -> None:
+        """Abort the open transactions at missing offsets, unless compaction removed these."""
+        transactions = self.state.transactions
+        if transactions is None:
+            return
+        lost = [max(gap.offset, offset) for gap in self._gaps if gap.offset < next_offset and offset < gap.next_offset]
+        if lost or not self._may_have_holes:
+            for producer_id in list(transactions.open):
+                self._keep(transactions.end(producer_id, min(lost, default=offset), commits=False))
+
+    def _forget_removed_transactions(self, end_position: int | None) -> None:
+        """Drop a snapshot's open transactions that have no batch left, if their marker may be gone too."""
+        transactions, segments = self.state.transactions, self._segments
+        if transactions is None or not segments:
+            return
+        if self._may_have_holes or self.start_offset < segments[0].base_offset:
+            for producer_id, start in list(transactions.open.items()):
+                heads = _heads(segments, start.offset, self.start_offset, end_position)
+                if not any(head.producer_id == producer_id for _, head in heads):
+                    transactions.forget(producer_id)
+
+
+def _intact_batch(segment: Segment, head: BatchHead) -> RecordBatch:
+    """Read a batch and check its CRC; raises BrokenHeadersError."""
+    data = segment.read_at(head.size_bytes, head.position)
+    if len(data) < head.size_bytes or not (batch := RecordBatch(data, 0)).crc_is_valid():
+        raise BrokenHeadersError(segment, BrokenBatchError(head.position, "the CRC does not match the bytes"))
+    return batch
+
+
+def _heads(
+    segments: Sequence[Segment], offset: int, end_offset: int, end_position: int | None
+) -> Iterator[tuple[Segment, BatchHead]]:
+    """Yield the batch headers from `offset` to `end_offset`, without the gaps; raises BrokenHeadersError at new damage.
+
+    In the last segment it stops at `end_position`, after which there may be a torn tail.
+    """
+    for segment in segments if offset < end_offset else ():
+        if segment.next_offset <= offset or segment.base_offset >= end_offset:
+            continue
+        end = end_position if segment is segments[-1] else None
+        try:
+            first = segment.locate(offset) if offset > segment.base_offset else None
+            position, base_offset = (0, segment.base_offset) if first is None else (first.position, first.base_offset)
+            if end is not None and position >= end:
+                return
+            for head in segment.heads(position, base_offset):
+                if head.base_offset >= end_offset:
+                    break
+                if head.base_offset >= offset:
+                    yield segment, head
+                if head.next_offset >= end_offset or (end is not None and head.position + head.size_bytes >= end):
+                    break
+        except BrokenBatchError as broken:
+            raise BrokenHeadersError(segment, broken) from broken

@@ -1,0 +1,191 @@
+"""The index of the transactions whose abort marker is in one segment, `%020d.txnindex`.
+
+It is a cache of the log, but no lookup could notice a missing entry, and a reader would get aborted records (T1). So
+the file proves itself: its header says how many entries it has and up to which offset they are complete, and the header
+and each entry have a CRC that also covers their place. `log/aborts.py` reads from the log what the file does not prove.
+New entries stay in memory until `flush`. Invariant: the file describes only synced batches, and is cut durably before
+the log is, so it never describes batches that others have replaced.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from crc32c import crc32c
+
+from logstore.storage import TRANSIENT_ERRORS, write_fully
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from logstore.storage import Storage
+
+TXNINDEX_SUFFIX: Final = ".txnindex"
+VERSION: Final = 1001
+PAGE_ENTRIES: Final = 128
+
+_FIELDS: Final = struct.Struct(">qqqq")  # an entry, or the header: version, entries, end offset, stable offset
+_Fields = tuple[int, int, int, int]
+ROW_BYTES: Final = _FIELDS.size + 4
+
+
+class Abort(NamedTuple):
+    """An aborted transaction. All transactions that began below `stable_offset` have ended with its marker."""
+
+    marker_offset: int
+    producer_id: int
+    first_offset: int
+    stable_offset: int
+
+
+class BrokenIndexError(Exception):
+    """The file lacks an entry, or a CRC does not match."""
+
+
+class AbortIndex:
+    """Entries in the order of their markers. All methods but `add` and `complete` may raise OSError."""
+
+    __slots__ = ("_base_offset", "_flushed", "_stem", "_storage", "_tail", "end_offset", "is_complete", "stable_offset")
+
+    def __init__(self, storage: Storage, stem: str, base_offset: int) -> None:
+        """`stem` is the segment's path without its suffix."""
+        self._storage = storage
+        self._stem = stem
+        self._base_offset = base_offset
+        self._flushed = 0
+        self._tail: list[Abort] = []
+        self.end_offset = base_offset
+        """The file has the entries of all markers below this offset."""
+        self.stable_offset = 0
+        """No transaction that began below this offset ends in a later segment."""
+        self.is_complete = False
+        """Whether file and memory together have all entries of the segment."""
+
+    @property
+    def path(self) -> str:
+        return self._stem + TXNINDEX_SUFFIX
+
+    # ---- reading
+
+    def load(self) -> None:
+        """Read the header; a missing file proves nothing. Raises BrokenIndexError."""
+        self._forget()
+        status = self._storage.status(self.path)
+        if status is None or not status.size_bytes:
+            return
+        version, count, end_offset, stable_offset = next(self._rows(0, 1))
+        if version != VERSION or status.size_bytes < (count + 1) * ROW_BYTES:
+            raise BrokenIndexError(f"version {version}, {count} entries in {status.size_bytes} bytes")
+        self._flushed, self.end_offset, self.stable_offset = count, end_offset, stable_offset
+
+    def from_offset(self, offset: int) -> Iterator[Abort]:
+        """Yield the entries whose marker is at or after `offset`; raises BrokenIndexError."""
+        for first in range(self._flushed_below(offset), self._flushed, PAGE_ENTRIES):
+            yield from map(Abort._make, self._rows(first + 1, min(PAGE_ENTRIES, self._flushed - first)))
+        for index in range(bisect_left(self._tail, (offset,)), len(self._tail)):
+            yield self._tail[index]
+
+    def _flushed_below(self, offset: int) -> int:
+        """The number of entries in the file whose marker is below `offset`."""
+        if offset >= self.end_offset:
+            return self._flushed
+        return bisect_left(range(self._flushed), offset, key=lambda index: next(self._rows(index + 1, 1))[0])
+
+    def _rows(self, first: int, count: int) -> Iterator[_Fields]:
+        """Yield checked rows of the file; row 0 is the header."""
+        try:
+            handle = self._storage.open_read_only(self.path)
+        except FileNotFoundError:
+            raise BrokenIndexError("the file is missing") from None
+        try:
+            data = self._storage.pread(handle, count * ROW_BYTES, first * ROW_BYTES)
+        finally:
+            self._storage.close(handle)
+        for index in range(count):
+            row = data[index * ROW_BYTES : (index + 1) * ROW_BYTES]
+            if row[_FIELDS.size :] != self._crc(first + index, row[: _FIELDS.size]):
+                raise BrokenIndexError(f"the CRC of row {first + index} does not match the bytes")
+            yield _FIELDS.unpack_from(row)
+
+    def _crc(self, row: int, fields: bytes) -> bytes:
+        return crc32c(struct.pack(">qq", self._base_offset, row) + fields).to_bytes(4, "big")
+
+    # ---- writing
+
+    def complete(self, aborts: Iterable[Abort] = ()) -> None:
+        """Set all entries from `end_offset` to the end of the segment."""
+        self._tail = list(aborts)
+        self.is_complete = True
+
+    def add(self, abort: Abort) -> None:
+        """Add the entry of an appended marker; an incomplete index gets it from the log later."""
+        if self.is_complete:
+            self._tail.append(abort)
+
+    def flush(self, synced_end_offset: int, *, stable_offset: int = 0) -> None:
+        """Write the entries below `synced_end_offset`; without space or descriptors they stay in memory.
+
+        `stable_offset`: given for a segment that is no longer active.
+        """
+        if not self.is_complete or (synced_end_offset <= self.end_offset and stable_offset <= self.stable_offset):
+            return
+        self.stable_offset = max(self.stable_offset, stable_offset)
+        count, first = bisect_left(self._tail, (synced_end_offset,)), self._flushed + 1
+        rows = b"".join(self._row(row, abort) for row, abort in enumerate(self._tail[:count], first))
+        header = self._row(0, (VERSION, self._flushed + count, synced_end_offset, self.stable_offset))
+        try:
+            handle = self._storage.open(self.path, create=True)
+            try:
+                write_fully(self._storage, handle, rows, first * ROW_BYTES)
+                write_fully(self._storage, handle, header, 0)
+            finally:
+                self._storage.close(handle)
+        except OSError as error:
+            if error.errno not in TRANSIENT_ERRORS:
+                raise
+            return
+        del self._tail[:count]
+        self._flushed += count
+        self.end_offset = synced_end_offset
+
+    def truncate_to(self, offset: int) -> None:
+        """Remove the entries of the markers from `offset` on, durably."""
+        try:
+            if not self.is_complete:
+                self.load()
+            count = self._flushed_below(offset)
+        except BrokenIndexError:
+            self.clear()
+            return
+        del self._tail[bisect_left(self._tail, (offset,)) :]
+        self._flushed, self.end_offset, self.stable_offset = count, min(self.end_offset, offset), 0
+        self._cut_file(self._row(0, (VERSION, count, self.end_offset, 0)), (count + 1) * ROW_BYTES)
+
+    def clear(self) -> None:
+        """Empty a broken index, durably."""
+        self._forget()
+        self._cut_file(b"", 0)
+
+    def _forget(self) -> None:
+        self._flushed, self._tail = 0, []
+        self.end_offset, self.stable_offset, self.is_complete = self._base_offset, 0, False
+
+    def _cut_file(self, header: bytes, size_bytes: int) -> None:
+        status = self._storage.status(self.path)
+        if status is None:
+            return
+        handle = self._storage.open(self.path)
+        try:
+            if status.size_bytes < size_bytes:
+                header, size_bytes = b"", 0  # a full disk left it unfinished, and may have no space for a header
+            self._storage.truncate(handle, size_bytes)
+            write_fully(self._storage, handle, header, 0)
+            self._storage.fsync(handle)
+        finally:
+            self._storage.close(handle)
+
+    def _row(self, row: int, fields: _Fields) -> bytes:
+        data = _FIELDS.pack(*fields)
+        return data + self._crc(row, data)

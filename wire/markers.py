@@ -1,0 +1,63 @@
+"""Transaction markers: the control batches that end a producer's transaction in one partition (KIP-98).
+
+A marker has one record. Its key is a version and a type (0 abort, 1 commit), its value a version and the coordinator's
+epoch. It takes an offset, but no sequence of its producer.
+"""
+
+import struct
+from typing import Final, NamedTuple
+
+from wire.record_batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, RecordBatch, build_batch, rebuild_batch
+from wire.records import invalid
+
+NO_COORDINATOR_EPOCH: Final = -1
+
+_KEY: Final = struct.Struct(">hh")
+_VALUE: Final = struct.Struct(">hi")
+_VERSION: Final = 0
+_ABORT: Final = 0
+_COMMIT: Final = 1
+
+
+class Marker(NamedTuple):
+    """The end of a transaction: a commit or an abort."""
+
+    producer_id: int
+    producer_epoch: int
+    commits: bool
+    coordinator_epoch: int
+
+
+def build_marker(marker: Marker, *, timestamp_ms: int) -> bytearray:
+    """Build the control batch of a marker."""
+    key = _KEY.pack(_VERSION, _COMMIT if marker.commits else _ABORT)
+    value = _VALUE.pack(_VERSION, marker.coordinator_epoch)
+    plain = build_batch(
+        [(key, value, (), timestamp_ms)], producer_id=marker.producer_id, producer_epoch=marker.producer_epoch
+    )
+    return rebuild_batch(
+        RecordBatch(plain, 0),
+        plain[HEADER_BYTES:],
+        attributes=TRANSACTIONAL_BIT | CONTROL_BIT,
+        base_timestamp=timestamp_ms,
+        max_timestamp=timestamp_ms,
+        record_count=1,
+    )
+
+
+def read_marker(batch: RecordBatch) -> Marker | None:
+    """The marker in a batch; None for data, for an empty control batch and for other types of control records.
+
+    Raises RefusedError(INVALID_RECORD) for a malformed control record. Later versions may append fields.
+    """
+    if not batch.is_control or not batch.record_count:
+        return None
+    record = batch.records()[0]
+    try:
+        _, kind = _KEY.unpack_from(record.key or b"")
+        if kind not in (_ABORT, _COMMIT):
+            return None
+        _, coordinator_epoch = _VALUE.unpack_from(record.value or b"")
+    except struct.error:
+        raise invalid(f"the control record at offset {batch.base_offset} is too short for a marker") from None
+    return Marker(batch.producer_id, batch.producer_epoch, kind == _COMMIT, coordinator_epoch)
