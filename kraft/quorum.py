@@ -79,7 +79,7 @@ class MetadataQuorum(Protocol):
         """
 
     def status(self) -> QuorumStatus:
-        """The member's last status: at most 0.25 s old after a change, otherwise 0.75 s."""
+        """The member's status. Term and leader are current; the rest is up to 0.25 s behind a change, else 0.75 s."""
 
     def on_role_change(self, callback: Callable[[RoleChange], None]) -> None:
         """Register a callback for every change of term or leader, in order."""

@@ -150,4 +150,5 @@ class RaftMember:
 
     def _role_changed(self, change: RoleChange) -> None:
         self._log_server.role_changed()
+        self._reports.status_changed(self.core.status())
         self._reports.role_changed(change)

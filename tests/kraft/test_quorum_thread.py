@@ -79,6 +79,14 @@ async def test_a_slow_disk_costs_a_proposal_its_time_and_not_more(start_cluster,
     await until(lambda: cluster.machines[1].commands == [b"slow"], what="unknown it was, and it did happen")
 
 
+async def test_the_status_names_a_new_leader_without_waiting_for_its_next_refresh(start_cluster, monkeypatch):
+    monkeypatch.setattr("kraft.raft_member.STATUS_CHANGED_S", float("inf"))
+    monkeypatch.setattr("kraft.raft_member.STATUS_UNCHANGED_S", float("inf"))
+    cluster = await start_cluster(voters=3)
+    await cluster.leader()
+    await until(lambda: all(member.status().leader_id is not None for member in cluster.members.values()))
+
+
 @pytest.mark.parametrize("is_busy", [False, True], ids=["asleep", "busy"])
 async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_election(start_cluster, is_busy):
     cluster = await start_cluster(voters=3)
