@@ -8,6 +8,7 @@ import asyncio
 import itertools
 import ssl
 from collections.abc import Coroutine, Iterable, Mapping
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -30,10 +31,11 @@ from broker.controller.damage_reports import DamageReports
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.controller.producer_ids import ProducerIds
+from broker.coordination.host import HostContext
+from broker.coordination.shard import ShardContext
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.host import GroupHost
-from broker.groups.shard import ShardContext
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.leadership_handover import LeadershipHandover
@@ -41,6 +43,7 @@ from broker.log_cleaning import LogCleaning
 from broker.log_directories import DirectoryState, LogDirectories
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
+from broker.quorum_membership import update_peers
 from broker.reconciler import Reconciler
 from broker.replication.fetcher import FetchSettings
 from broker.replication.fetchers import Fetchers
@@ -54,7 +57,6 @@ from logstore.partition_log import PartitionLog
 from metadata.access.access_state import AccessControl
 from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.controller import Controller
-from metadata.delta import Delta
 from metadata.elections import next_leader
 from metadata.image import Broker, CommandId, Endpoint, Image, Topic
 from metadata.requests import AdminRequest, RegistrationRequest
@@ -121,7 +123,8 @@ class Node:
         )
         self.producer_ids = self._producer_ids()
         self._replica_context = self._new_replica_context()
-        self.groups = self._group_host(config)
+        hosts = self._host_context()
+        self.groups = GroupHost(hosts, config.groups)
         self._cleaning = self._log_cleaning()
         self._handover = LeadershipHandover(self._reconciler, admin=self.admin)
         self._sequence = itertools.count()
@@ -160,7 +163,7 @@ class Node:
         self._cluster_image.observe(self.dynamic_config.on_image_change)
         self._cluster_image.observe(self.authorizer.on_image_change)
         self._cluster_image.observe(self.quota_usage.on_image_change)
-        self._cluster_image.observe(self._update_peers)
+        self._cluster_image.observe(partial(update_peers, self.quorum, self.config))
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
         self._cluster_image.observe(self.groups.on_image_change)
@@ -335,9 +338,8 @@ class Node:
             machine=self.machine,
         )
 
-    def _group_host(self, config: NodeConfig) -> GroupHost:
-        """The coordinators of the consumer groups that this broker is responsible for."""
-        return GroupHost(
+    def _host_context(self) -> HostContext:
+        return HostContext(
             broker_id=self.broker_id,
             broker_epoch=lambda: self.broker_epoch,
             image=lambda: self.image,
@@ -345,12 +347,7 @@ class Node:
             replica=self.replica,
             wait_until_idle=self._reconciler.wait_until_idle,
             admin=self.admin,
-            context=ShardContext(
-                settings=config.groups,
-                clock=self._clock,
-                purgatory=self.purgatory,
-                loop=self._loop,
-            ),
+            shards=ShardContext(clock=self._clock, purgatory=self.purgatory, loop=self._loop),
             on_bug=self.fail,
         )
 
@@ -483,18 +480,6 @@ class Node:
             view=self.condition.view(),
             broker_defaults=self.config.topic_defaults,
         )
-
-    # ---- for other nodes
-
-    def _update_peers(self, image: Image, delta: Delta) -> None:
-        """Give the quorum the endpoints of brokers that are not voters."""
-        for broker_id in delta.changed_brokers:
-            if broker_id in self.config.voters or broker_id == self.broker_id:
-                continue
-            if (broker := image.brokers.get(broker_id)) is None:
-                self.quorum.forget_peer(broker_id)
-            else:
-                self.quorum.set_peer_endpoint(broker_id, broker.peer.host, broker.peer.port)
 
     def _make_replica(self, log: PartitionLog) -> Replica:
         return Replica(log, self._replica_context)

@@ -9,6 +9,8 @@ from broker.configuration.node_config import NodeConfig
 from kraft.observer import Observer
 from kraft.quorum import MetadataQuorum, RaftQuorum
 from kraft.quorum_config import PeerTls, QuorumConfig
+from metadata.delta import Delta
+from metadata.image import Image
 
 
 def quorum_for(
@@ -40,6 +42,17 @@ def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Fo
         heartbeat_interval_s=election_s / 4,
         **optional,
     )
+
+
+def update_peers(quorum: MetadataQuorum, config: NodeConfig, image: Image, delta: Delta) -> None:
+    """Give the quorum the endpoints of brokers that are not voters."""
+    for broker_id in delta.changed_brokers:
+        if broker_id in config.voters or broker_id == config.node_id:
+            continue
+        if (broker := image.brokers.get(broker_id)) is None:
+            quorum.forget_peer(broker_id)
+        else:
+            quorum.set_peer_endpoint(broker_id, broker.peer.host, broker.peer.port)
 
 
 def _initial_directories(config: NodeConfig, formation: Formation | None) -> Mapping[int, UUID] | None:

@@ -9,16 +9,16 @@ COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from broker.errors import OutcomeUnknownError
+from broker.producer import EPOCH_MAX, Producer
 from metadata.answers import AdminAnswer, ProducerIdsAllocated
 from metadata.requests import AdminRequest, AllocateProducerIdsRequest
 from wire.errors import ErrorCode, RefusedError
 
 PREFETCH_AT: Final = 100
 """Request the next block when only this many ids are left."""
-EPOCH_MAX: Final = 2**15 - 1
 TIMEOUT_S: Final = 10.0
 
 
@@ -26,13 +26,6 @@ class Admin(Protocol):
     """`Node.admin`."""
 
     def __call__(self, request: AdminRequest, *, timeout_s: float) -> Awaitable[AdminAnswer]: ...
-
-
-class Producer(NamedTuple):
-    """The identity of an idempotent producer."""
-
-    producer_id: int
-    epoch: int
 
 
 class ProducerIds:
@@ -56,12 +49,23 @@ class ProducerIds:
 
     async def allocate(self, *, timeout_s: float = TIMEOUT_S) -> Producer:
         """A new producer id with epoch 0; raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) if none is available."""
+        await self.wait_until_available(timeout_s=timeout_s)
+        return self.allocate_now()
+
+    async def wait_until_available(self, *, timeout_s: float = TIMEOUT_S) -> None:
+        """Return when this broker has an unused id; raises as `allocate`."""
         try:
             async with asyncio.timeout(timeout_s):
                 while not self._blocks:
                     await asyncio.shield(self._fetch_soon())
         except TimeoutError:
             raise _try_again_error(f"none came within {timeout_s:g} s") from None
+
+    def allocate_now(self) -> Producer:
+        """As `allocate`, but without waiting for the quorum."""
+        if not self._blocks:
+            self._fetch_soon()
+            raise _try_again_error("the quorum is being asked")
         producer_id = self._take()
         if sum(map(len, self._blocks)) < PREFETCH_AT:
             self._fetch_soon()

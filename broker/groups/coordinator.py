@@ -13,12 +13,13 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
 from broker.groups.classic.fencing import commit_error
 from broker.groups.classic.group import Group
 from broker.groups.classic.group_state import GroupState
 from broker.groups.classic.member import Joining
 from broker.groups.classic.subscription import CONSUMER, subscribed_topics
-from broker.groups.effects import Call, Effects, Event, LogRecord, Now, Write
+from broker.groups.group_deadlines import Deadline, Event
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.records import GroupRecord, OffsetRecord, group_record, offset_record
 from broker.groups.topic_offsets import TopicOffsets
@@ -46,7 +47,7 @@ class GroupCoordinator:
     """The groups whose records lie in one partition."""
 
     def __init__(self, settings: GroupSettings) -> None:
-        self.effects = Effects()
+        self.effects: Effects[Deadline] = Effects()
         self.groups: dict[str, Group] = {}
         self._settings = settings
         self._uncommitted: dict[str, Counter[TopicPartition]] = {}
@@ -269,10 +270,6 @@ class GroupCoordinator:
         return None if group is None or group.state is GroupState.DEAD else group
 
     # ---- time
-
-    @property
-    def next_deadline_ms(self) -> float | None:
-        return self.effects.deadlines.next_ms
 
     def expire(self, now: Now) -> None:
         """Handle all deadlines that have passed."""

@@ -10,7 +10,7 @@ keys (Kafka's newer kinds of groups) are skipped.
 import struct
 from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
-from broker.groups.effects import LogRecord
+from broker.coordination.effects import LogRecord
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from wire import codec
 from wire.codec import DecodeError

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from broker.controller.producer_ids import EPOCH_MAX, PREFETCH_AT, Producer, ProducerIds
+from broker.controller.producer_ids import PREFETCH_AT, ProducerIds
+from broker.producer import EPOCH_MAX, Producer
 from broker.errors import OutcomeUnknownError
 from broker.replication.replica import ACKS_ALL
 from metadata.answers import ProducerIdsAllocated

@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.groups.host import group_hash
+from broker.coordination.host import key_hash
 from tests.clients.records import numbered, values
 from tests.clients.test_groups import PATIENCE_S, Member, fill, new_group
 from tests.clients.test_produce import produce, read
@@ -50,7 +50,7 @@ def test_a_group_outlives_its_coordinator(name, client, clients, cluster, topics
     first.client.call("commit")
     partitions = topics.ask(f"/{OFFSETS}")["partitions_count"]
     cluster.wait_well(OFFSETS, partitions)
-    cluster.leader_of(OFFSETS, group_hash(group) % partitions).kill()
+    cluster.leader_of(OFFSETS, key_hash(group) % partitions).kill()
     fill(client, topic, range(200, 400))
     wait_until(lambda: first.has(range(200, 400)), "it has what is new", timeout_s=120)
     first.client.call("commit")

@@ -4,7 +4,7 @@ import time
 
 import confluent_kafka
 
-from broker.groups.host import group_hash
+from broker.coordination.host import key_hash
 from tests.faults.conftest import Form
 from tests.faults.harness import Cluster, wait_until
 
@@ -67,7 +67,7 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     produced: set[str] = set()
     produce(cluster, produced, 0)
     poll_until(members, lambda: len(taken(members)) >= RECORDS // 2)
-    partition = group_hash(GROUP) % OFFSETS_PARTITIONS
+    partition = key_hash(GROUP) % OFFSETS_PARTITIONS
     coordinator = cluster.leader_of("__consumer_offsets", partition)
     coordinator.kill()
     poll_until(members, lambda: taken(members) >= produced)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
     from api.http.topics.partition_states import States
     from broker.groups.offsets import TopicPartition
-    from broker.groups.shard import Shard
+    from broker.groups.shard import GroupShard
 
 SERIES_MAX: Final = 10_000
 AT_ONCE: Final = 250
@@ -35,7 +35,7 @@ IDLE_S: Final = 300.0
 
 
 class _CommittedOffset(NamedTuple):
-    shard: Shard
+    shard: GroupShard
     """Its group's coordinator. When it has moved to another node, that node has the series."""
     group_id: str
     """Empty: the group has no series of its own."""
@@ -46,7 +46,7 @@ class _CommittedOffset(NamedTuple):
 class _Found(NamedTuple):
     """The values of one series, or of a part of a sum."""
 
-    shard: Shard
+    shard: GroupShard
     labels: str
     offset: int | None
     """None: the lag is a part of a sum."""

@@ -14,13 +14,14 @@ from collections.abc import Mapping
 from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import Call, Committed, Effects, Failed, Now, Write
 from broker.groups.classic.fencing import find_current_member, find_member
 from broker.groups.classic.gathering import Gathering
 from broker.groups.classic.group_answers import join_response, rejoin_response, sync_response
 from broker.groups.classic.group_state import GroupFacts, GroupState
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
-from broker.groups.effects import Call, Committed, Deadline, Effects, Event, Failed, Now, Write
+from broker.groups.group_deadlines import Deadline, Event
 from broker.groups.offsets import GroupOffsets
 from broker.groups.records import GroupMetadataValue, group_record
 from wire.errors import ErrorCode
@@ -34,7 +35,7 @@ NO_MEMBER: Final = ""
 class Group(GroupFacts):
     """A group at its coordinator."""
 
-    def __init__(self, group_id: str, effects: Effects, settings: GroupSettings, *, wall_ms: int) -> None:
+    def __init__(self, group_id: str, effects: Effects[Deadline], settings: GroupSettings, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
         self.offsets = GroupOffsets()
         self.stored_count = 0

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from broker.groups.effects import Call
+from broker.coordination.effects import Call
 from wire.messages.join_group import JoinGroupRequest
 
 NO_BYTES = b""

@@ -8,9 +8,9 @@ import itertools
 from collections.abc import Iterable
 
 from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import LogRecord, Now, Write
 from broker.groups.classic.member import Joining
 from broker.groups.coordinator import GroupCoordinator, OffsetsToCommit
-from broker.groups.effects import LogRecord, Now, Write
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.records import read_record
 from wire.errors import ErrorCode
@@ -148,7 +148,7 @@ class Conversation:
     def wait(self, milliseconds: float) -> None:
         """Advance the clock from deadline to deadline."""
         until_ms = self.now_ms + milliseconds
-        while (next_ms := self.core.next_deadline_ms) is not None and next_ms <= until_ms:
+        while (next_ms := self.core.effects.deadlines.next_ms) is not None and next_ms <= until_ms:
             self.now_ms = max(self.now_ms, next_ms)
             self.core.expire(self.now)
             self.carry_out()

@@ -2,7 +2,7 @@
 
 import random
 
-from broker.groups.deadlines import Deadlines
+from broker.coordination.deadlines import Deadlines
 
 
 def test_the_earliest_deadline_is_due_first_and_each_once():

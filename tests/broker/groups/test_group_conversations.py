@@ -273,7 +273,7 @@ def test_an_invalid_join_creates_no_group(request_, code):
     group = Conversation()
     assert code is group.code(group.join(**request_))
     assert {} == group.core.groups
-    assert group.core.next_deadline_ms is None
+    assert group.core.effects.deadlines.next_ms is None
 
 
 def test_a_group_without_members_and_offsets_is_removed():

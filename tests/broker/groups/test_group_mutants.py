@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
+from broker.coordination.effects import Now
 from broker.groups import coordinator
 from broker.groups.classic import fencing, group
-from broker.groups.effects import Now
 from tests.broker.groups.test_group_walks import walk
 from wire.errors import ErrorCode
 

@@ -10,11 +10,12 @@ import pytest
 from broker.async_purgatory import AsyncPurgatory
 from broker.clock import SystemClock
 from broker.configuration.part_settings import GroupSettings
+from broker.coordination.shard import ShardContext
 from broker.groups.classic.member import Joining
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.records import offset_record
-from broker.groups.shard import FORGETTING_AT_ONCE, Shard, ShardContext
+from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -71,20 +72,16 @@ class Driven:
         loop = asyncio.get_running_loop()
         self.purgatory = AsyncPurgatory(loop)
         self.log = LogInMemory(self.purgatory)
-        self.of = ShardContext(
-            settings=GroupSettings(**({"initial_rebalance_delay_ms": 0} | settings)),
-            clock=SystemClock(),
-            purgatory=self.purgatory,
-            loop=loop,
-        )
+        self.settings = GroupSettings(**({"initial_rebalance_delay_ms": 0} | settings))
+        self.context = ShardContext(clock=SystemClock(), purgatory=self.purgatory, loop=loop)
         self.shard = self.new_shard()
         self._ids = itertools.count(1)
 
-    def new_shard(self) -> Shard:
-        return Shard(self.log, self.of)  # type: ignore[arg-type]  # what a shard needs of one
+    def new_shard(self) -> GroupShard:
+        return GroupShard(self.log, self.context, self.settings, lambda: {"t": 1})
 
     async def load(self) -> "Driven":
-        await self.shard.load(lambda: {"t": 1})
+        await self.shard.load()
         return self
 
     def commit(self, offset: int, *, group_id: str = "g"):
@@ -180,7 +177,7 @@ async def test_a_member_that_disconnects_while_it_joins_is_removed(driven):
 async def test_a_new_leader_loads_the_whole_log_before_it_answers():
     driven = Driven()
     driven.log.append_now(build_batch([(*offset_record("g", T0, CommittedOffset(5)), (), 0)]), acks=-1)
-    loading = asyncio.create_task(driven.shard.load(lambda: {"t": 1}))
+    loading = asyncio.create_task(driven.shard.load())
     await asyncio.sleep(0.01)  # sleeps: nothing may happen
     assert not driven.shard.is_loaded
     driven.log.commit()
@@ -211,7 +208,7 @@ async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_ba
     driven.log.commit()
     assert {ErrorCode.NONE} == set((await answer).values())
     again = driven.new_shard()
-    await again.load(lambda: {"t": 1})
+    await again.load()
     assert 400 == len(again.core.offsets_of("g"))
     again.resign()
 
@@ -268,7 +265,7 @@ async def test_shards_read_their_logs_in_turns(driven):
         shard = driven.new_shard()
         shard.replica = SimpleNamespace(**vars(driven.log), earliest_offset=0, name=name)
         shard.replica.fetch_now = lambda *wanted, **how: (turns.append(name), fetch_now(*wanted, **how))[1]
-        await shard.load(lambda: {"t": 1})
+        await shard.load()
         assert shard.is_loaded
 
     await asyncio.gather(load("a"), load("b"))

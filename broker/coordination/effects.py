@@ -5,10 +5,10 @@ The driver takes them after each call, writes first and then answers, so that no
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from enum import Enum
-from typing import NamedTuple
+from typing import Generic, NamedTuple
 
-from broker.groups.deadlines import Deadlines
+from broker.coordination.deadlines import Deadlines, Key
+from broker.producer import Producer
 from wire.errors import ErrorCode
 
 Call = int
@@ -22,23 +22,8 @@ class Now(NamedTuple):
     wall_ms: int
 
 
-class Event(Enum):
-    """What a deadline is for."""
-
-    SESSION = "a member sent nothing for its session timeout"
-    PENDING_JOIN = "a member did not join with the id that it was assigned"
-    REBALANCE = "the time to join is over"
-    SYNC = "the time to fetch assignments is over"
-
-
-class Deadline(NamedTuple):
-    event: Event
-    group_id: str
-    member_id: str = ""
-
-
 class LogRecord(NamedTuple):
-    """A record of the offsets topic; without a value it is a tombstone."""
+    """A record of the coordinator's log; without a value it is a tombstone."""
 
     key: bytes
     value: bytes | None
@@ -61,6 +46,8 @@ class Write:
     failed: Failed
     appended: Callable[[], None] = lambda: None
     """Called when the records are in the log, where they may wait to be committed."""
+    producer: Producer | None = None
+    """Set if the records belong to this producer's transaction."""
 
 
 def merge(writes: Sequence[Write]) -> Write:
@@ -82,12 +69,12 @@ def merge(writes: Sequence[Write]) -> Write:
 
 
 @dataclass(slots=True)
-class Effects:
+class Effects(Generic[Key]):
     """What to do now; deadlines stay until they are cleared."""
 
     answers: list[tuple[Call, object]] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
-    deadlines: Deadlines[Deadline] = field(default_factory=Deadlines)
+    deadlines: Deadlines[Key] = field(default_factory=Deadlines)
 
     def answer(self, call: Call, answer: object) -> None:
         self.answers.append((call, answer))

@@ -1,0 +1,271 @@
+"""The coordinators of one kind on this broker: a `Shard` for each partition of their topic that it leads.
+
+Creates the topic at its first use and finds the partition of a key: a group id or a transactional id. A broker that
+becomes the leader of a partition reads it and then coordinates its keys; one that loses the leadership stops at once.
+Errors make clients look for the coordinator again: COORDINATOR_NOT_AVAILABLE (no topic yet, or too few brokers for its
+replicas), NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
+Invariant: a shard answers only in its leader epoch (S7), and after it has read its log.
+"""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final, Generic, TypeVar
+from uuid import UUID
+
+from broker.controller.producer_ids import Admin
+from broker.coordination.shard import LogEvents, Shard, ShardContext, not_coordinator
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.replication.replica import Replica
+from metadata.delta import Delta
+from metadata.image import Broker, Image, Topic
+from metadata.requests import ConfigChange, CreateTopicRequest
+from wire.errors import ErrorCode, RefusedError
+
+CREATE_TIMEOUT_S: Final = 10.0
+MAX_MESSAGE_BYTES: Final = 10 << 20
+"""A record holds a whole group with the metadata and assignments of all members, or all partitions of a transaction."""
+
+ShardType = TypeVar("ShardType", bound=Shard[Any])
+
+
+@lru_cache(maxsize=10_000)
+def key_hash(key: str) -> int:
+    """Java's `String.hashCode`, made positive, which determines the key's partition as in Kafka."""
+    value = 0
+    units = key.encode("utf-16-be", "surrogatepass")
+    for at in range(0, len(units), 2):
+        value = (31 * value + (units[at] << 8 | units[at + 1])) & 0xFFFFFFFF
+    signed = value - (1 << 32) if value >= 1 << 31 else value
+    return 0 if signed == -(1 << 31) else abs(signed)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostContext:
+    """What coordinators need of their node."""
+
+    broker_id: int
+    broker_epoch: Callable[[], int | None]
+    image: Callable[[], Image]
+    presumed_leader: Callable[[Image, Topic, int], Broker | None]
+    replica: Callable[[UUID, int], Replica]
+    wait_until_idle: Callable[[], Awaitable[None]]
+    """Returns when this broker's replicas have the roles of the latest image."""
+    admin: Admin
+    on_bug: Callable[[BaseException], None]
+    shards: ShardContext
+
+
+def internal_topic(name: str, *, partitions: int, replicas: int, configs: Mapping[str, object]) -> CreateTopicRequest:
+    """The request that creates a coordinator's topic."""
+    usual = {"cleanup.policy": "compact", "compression.type": "producer", "max.message.bytes": MAX_MESSAGE_BYTES}
+    return CreateTopicRequest(
+        name=name,
+        partitions_count=partitions,
+        replication_factor=replicas,
+        configs=tuple(ConfigChange(name=key, value=str(value)) for key, value in {**usual, **configs}.items()),
+        internal=True,
+    )
+
+
+class CoordinatorHost(ABC, Generic[ShardType]):
+    """Used on the node's loop."""
+
+    def __init__(self, context: HostContext, topic: CreateTopicRequest, events: LogEvents) -> None:
+        self._context = context
+        self._image = context.image
+        self._loop = context.shards.loop
+        self._topic = topic
+        self._events = events
+        self._shards: dict[int, ShardType] = {}
+        self._due: set[int] = set()
+        self._loads: set[asyncio.Task[None]] = set()
+        self._working: asyncio.Task[None] | None = None
+        self._creating: asyncio.Task[None] | None = None
+        self._is_closing = False
+        self._log = logger()
+
+    @abstractmethod
+    def _new_shard(self, replica: Replica) -> ShardType:
+        """The shard of a partition that this broker has begun to lead."""
+
+    @abstractmethod
+    def _on_loaded(self, shard: ShardType, seconds: float) -> None:
+        """Called when a shard has read its log."""
+
+    # ---- finding the coordinator
+
+    def partition_of(self, key: str) -> int | None:
+        """The key's partition of the topic; None without the topic."""
+        topic = self._image().topic(self._topic.name)
+        return None if topic is None else key_hash(key) % len(topic.partitions)
+
+    def coordinator_of(self, key: str) -> Broker:
+        """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE)."""
+        image = self._image()
+        topic = image.topic(self._topic.name)
+        if topic is None:
+            raise _not_available_error(f"there is no topic {self._topic.name} yet")
+        broker = self._context.presumed_leader(image, topic, key_hash(key) % len(topic.partitions))
+        if broker is None:
+            raise _not_available_error(f"its partition of {self._topic.name} has no leader now")
+        return broker
+
+    @property
+    def has_topic(self) -> bool:
+        return self._image().topic(self._topic.name) is not None
+
+    async def make_topic(self) -> None:
+        """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason if it can't yet."""
+        if self._creating is None:
+            self._creating = self._loop.create_task(self._create(), name=f"create {self._topic.name}")
+            self._creating.add_done_callback(self._on_created)
+        await asyncio.shield(self._creating)
+
+    def _on_created(self, task: asyncio.Task[None]) -> None:
+        self._creating = None
+        if not task.cancelled():
+            task.exception()  # the callers get it
+
+    async def _create(self) -> None:
+        try:
+            await self._context.admin(self._topic, timeout_s=CREATE_TIMEOUT_S)
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise _not_available_error(f"{self._topic.name} cannot be made yet: {refused.message}") from refused
+        except OutcomeUnknownError as unknown:
+            raise _not_available_error(f"{self._topic.name} is being made: {unknown.message}") from unknown
+
+    def shard(self, key: str) -> ShardType:
+        """The shard that coordinates the key. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
+        partition = self.partition_of(key)
+        if partition is None:
+            raise not_coordinator()
+        return self.shard_at(partition)
+
+    def shard_at(self, partition: int) -> ShardType:
+        """The shard of a partition; raises as `shard`."""
+        shard = self._shards.get(partition)
+        if self._is_closing or (shard is not None and shard.replica.is_cut_off):
+            raise not_coordinator()
+        if shard is not None and shard.leads:
+            if shard.is_loaded:
+                return shard
+            raise _loading_error()
+        self._check_soon({partition})
+        if self._leads_by_image(partition):
+            raise _loading_error()
+        raise not_coordinator()
+
+    def shards(self) -> list[ShardType]:
+        """All shards of this broker; raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) while any is loading."""
+        leading = [shard for shard in self._shards.values() if shard.leads]
+        if self._due or not all(shard.is_loaded for shard in leading):
+            raise _loading_error()
+        return leading
+
+    # ---- leadership
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        """Stop shards whose partition has another leader, and start those of newly led partitions."""
+        topic = image.topic(self._topic.name)
+        if topic is None:
+            for shard in self._shards.values():
+                shard.resign()
+            self._shards.clear()
+            return
+        changed = set(delta.changed_partitions.get(topic.topic_id, ()))
+        if delta.changed_brokers:
+            changed.update(range(len(topic.partitions)))
+        for partition in changed & self._shards.keys():
+            if not self._leads_by_image(partition):
+                self._resign(partition)
+        self._check_soon(changed)
+
+    def resign(self) -> None:
+        """Stop coordinating, since this broker is about to stop; waiting clients look for the next coordinator."""
+        self._is_closing = True
+        for partition in list(self._shards):
+            self._resign(partition)
+
+    async def close(self) -> None:
+        """Resign and cancel all tasks."""
+        self.resign()
+        tasks = [task for task in (self._working, self._creating, *self._loads) if task is not None]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _leads_by_image(self, partition: int) -> bool:
+        image = self._image()
+        topic = image.topic(self._topic.name)
+        if topic is None or partition >= len(topic.partitions):
+            return False
+        leader = image.leader_of(topic, partition)
+        if leader is None or leader.broker_id != self._context.broker_id:
+            return False
+        return leader.epoch == self._context.broker_epoch()
+
+    def _resign(self, partition: int) -> None:
+        self._shards.pop(partition).resign()
+
+    def _check_soon(self, partitions: set[int]) -> None:
+        self._due |= partitions
+        if self._due and self._working is None:
+            self._working = self._loop.create_task(self._work(), name=f"lead {self._topic.name}")
+            self._working.add_done_callback(self._on_work_done)
+
+    async def _work(self) -> None:
+        await self._context.wait_until_idle()
+        while self._due:
+            self._start_shard(self._due.pop())
+
+    def _on_work_done(self, task: asyncio.Task[None]) -> None:
+        self._working = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._context.on_bug(error)
+        elif not task.cancelled():
+            self._check_soon(set())
+
+    def _start_shard(self, partition: int) -> None:
+        """Start a shard for a partition that this broker leads in a new epoch."""
+        topic = self._image().topic(self._topic.name)
+        if topic is None or self._is_closing or not self._leads_by_image(partition):
+            return
+        try:
+            replica = self._context.replica(topic.topic_id, partition)
+        except RefusedError as refused:
+            self._log.warning(self._events.not_served, partition=partition, reason=refused.message)
+            return
+        shard = self._shards.get(partition)
+        if not replica.is_leader or (shard is not None and shard.leads):
+            return
+        if shard is not None:
+            self._resign(partition)
+        shard = self._shards[partition] = self._new_shard(replica)
+        task = self._loop.create_task(self._load(shard), name=f"load {replica.name}")
+        self._loads.add(task)
+        task.add_done_callback(self._loads.discard)
+
+    async def _load(self, shard: ShardType) -> None:
+        began_s = self._loop.time()
+        try:
+            await shard.load()
+        except (RefusedError, OutcomeUnknownError) as error:
+            self._log.warning(self._events.failed_loading, log=shard.replica.name, reason=error.message)
+            shard.resign()
+        except Exception as error:  # noqa: BLE001 - a log that can't be read is a bug, which stops the node
+            self._context.on_bug(error)
+        if shard.is_loaded:
+            self._on_loaded(shard, round(self._loop.time() - began_s, 3))
+
+
+def _not_available_error(reason: str) -> RefusedError:
+    return RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"there is no coordinator yet: {reason}")
+
+
+def _loading_error() -> RefusedError:
+    return RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "the coordinator is still reading its log: try again")
