@@ -1,4 +1,4 @@
-"""One node with all its parts: quorum, image, controller, log directories, replicas, groups and heartbeats.
+"""One node with all its parts: quorum, image, controller, log directories, replicas, coordinators and heartbeats.
 
 It starts and stops them in order. Listeners call its methods. It leads no partition before this process is registered
 (S10), and stops if the quorum fails.
@@ -19,6 +19,7 @@ from broker.access.optional_tokens import tokens_for
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
+from broker.calls.broker_calls import BrokerCalls
 from broker.cluster_image import ClusterImage
 from broker.configuration.controller_settings import controller_settings_of
 from broker.configuration.dynamic_config import DynamicConfig
@@ -51,6 +52,8 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.traffic_history import TrafficHistory
+from broker.transactions.host import TransactionHost
+from broker.transactions.participant import Participant
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
@@ -125,6 +128,9 @@ class Node:
         self._replica_context = self._new_replica_context()
         hosts = self._host_context()
         self.groups = GroupHost(hosts, config.groups)
+        self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
+        self.transactions = TransactionHost(hosts, config.transactions, self.calls, self.producer_ids)
+        self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
         self._cleaning = self._log_cleaning()
         self._handover = LeadershipHandover(self._reconciler, admin=self.admin)
         self._sequence = itertools.count()
@@ -167,6 +173,8 @@ class Node:
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
         self._cluster_image.observe(self.groups.on_image_change)
+        self._cluster_image.observe(self.transactions.on_image_change)
+        self._cluster_image.observe(self.calls.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
         self._run(self._controller.run(), "controller")
@@ -206,6 +214,7 @@ class Node:
         self._run(self._in_sync_changes.run(), "in-sync replicas")
         self._run(self._directories.maintain(), "log maintenance")
         self._run(self.groups.run(), "consumer groups")
+        self._run(self.transactions.run(), "transactions")
         self._run(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:
             self._run(self._cleaning.run(), "log cleaning")
@@ -219,6 +228,7 @@ class Node:
         if self._heartbeats is not None and self.broker_epoch is not None:
             await self._handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
         self.groups.resign()
+        self.transactions.resign()
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self.condition.on_answer(answer)
@@ -230,6 +240,8 @@ class Node:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.transactions.close()
+        await self.calls.close()
         await self.producer_ids.close()
         await self.groups.close()
         self._reconciler.close()

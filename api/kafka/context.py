@@ -22,6 +22,7 @@ from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
+from broker.calls.broker_calls import BrokerCalls
 from broker.configuration.node_config import NodeConfig
 from broker.controller.producer_ids import ProducerIds
 from broker.event_log import logger
@@ -33,6 +34,8 @@ from broker.machine import Machine
 from broker.metrics import BrokerCounts
 from broker.partition_fetches import FetchSet, Follower, PartitionFetches
 from broker.replication.replica import Replica
+from broker.transactions.host import TransactionHost
+from broker.transactions.participant import Participant
 from kraft.quorum import MetadataQuorum
 from metadata.answers import AdminAnswer
 from metadata.image import Broker, Endpoint, Image, Topic
@@ -57,6 +60,9 @@ class KafkaNode(Protocol):
     purgatory: AsyncPurgatory
     producer_ids: ProducerIds
     groups: GroupHost
+    transactions: TransactionHost
+    participant: Participant
+    calls: BrokerCalls
     config: NodeConfig
     authorizer: Authorizer
     audit: Audit

@@ -6,6 +6,7 @@ brokers, the node's configuration, the default. Pure. `metadata.broker_settings`
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Final
 
 from broker.configuration.config_keys import KEYS
@@ -43,6 +44,7 @@ _DERIVED_FIELDS: Final = {
     "advertised.peer.listeners": "advertised_peer",
     "inter.broker.listener.name": "replication_listener",
     "offsets.topic.replication.factor": "default_replication_factor",
+    "transaction.state.log.replication.factor": "groups.topic_replication_factor",
     "socket.request.max.bytes": "socket_request_max_bytes",
     "http.body.max.bytes": "http_body_max_bytes",
 }
@@ -124,7 +126,7 @@ def _type(name: str) -> ConfigType:
 def _default(name: str, config: NodeConfig) -> str | None:
     """The value in force if the setting is not set."""
     if name in _DERIVED_FIELDS:
-        return _text(getattr(config, _DERIVED_FIELDS[name]))
+        return _text(attrgetter(_DERIVED_FIELDS[name])(config))
     if name in _TOPIC_KEYS:
         return _TOPIC_KEYS[name].default
     if name not in KEYS:

@@ -216,10 +216,8 @@ replica.socket.receive.buffer.bytes replication.quota.window.num replication.quo
 request.timeout.ms reserved.broker.max.id security.inter.broker.protocol security.providers
 server.max.startup.time.ms socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms
 socket.listen.backlog.size socket.receive.buffer.bytes socket.send.buffer.bytes telemetry.max.bytes
-transaction.abort.timed.out.transaction.cleanup.interval.ms transaction.max.timeout.ms
+transaction.abort.timed.out.transaction.cleanup.interval.ms transaction.state.log.load.buffer.size
 transaction.partition.verification.enable transaction.remove.expired.transaction.cleanup.interval.ms
-transaction.state.log.load.buffer.size transaction.state.log.min.isr transaction.state.log.num.partitions
-transaction.state.log.replication.factor transaction.state.log.segment.bytes transactional.id.expiration.ms
 unstable.api.versions.enable unstable.feature.versions.enable zookeeper.connect zookeeper.connection.timeout.ms
 zookeeper.max.in.flight.requests zookeeper.session.timeout.ms zookeeper.set.acl
 """

@@ -61,7 +61,7 @@ def assemble(
         "kafka_tls": kafka.tls,
     }
     fields |= {part: settings(**values.get(part, {})) for part, settings in PARTS.items()}
-    config = _with_offsets_replicas(NodeConfig(**fields), values)
+    config = _with_internal_replicas(NodeConfig(**fields), values)
     config = _with_request_bounds(config, values)
     _check_tls(config, warnings)
     _check_reach(config, warnings)
@@ -232,11 +232,14 @@ def _check_times(config: NodeConfig, settings: Mapping[str, Setting]) -> None:
         raise refuse(setting, f"at most group.max.session.timeout.ms, {config.groups.session_timeout_ms_max}")
 
 
-def _with_offsets_replicas(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:
-    """By default the offsets topic has as many replicas as other topics."""
-    if "topic_replication_factor" in values.get("groups", {}):
-        return config
-    return replace(config, groups=replace(config.groups, topic_replication_factor=config.default_replication_factor))
+def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:
+    """By default the offsets topic has as many replicas as other topics, and that of transactions as many as it."""
+    groups, transactions = config.groups, config.transactions
+    if "topic_replication_factor" not in values.get("groups", {}):
+        groups = replace(groups, topic_replication_factor=config.default_replication_factor)
+    if "topic_replication_factor" not in values.get("transactions", {}):
+        transactions = replace(transactions, topic_replication_factor=groups.topic_replication_factor)
+    return replace(config, groups=groups, transactions=transactions)
 
 
 def _with_request_bounds(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:

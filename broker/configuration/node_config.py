@@ -14,7 +14,13 @@ from broker.access.token_settings import TokenSettings
 from broker.configuration.config_values import Integer, Listener, choice, host_names, origins, principals, word
 from broker.configuration.declaration import dynamic_setting, setting, switch
 from broker.configuration.listener_tls import ClientAuth, ListenerTls
-from broker.configuration.part_settings import CleaningSettings, FetchingSettings, GroupSettings, QuotaSettings
+from broker.configuration.part_settings import (
+    CleaningSettings,
+    FetchingSettings,
+    GroupSettings,
+    QuotaSettings,
+    TransactionSettings,
+)
 from metadata.integers import MAX_INT32, MAX_INT64
 
 
@@ -37,6 +43,7 @@ class PeerTlsFiles:
 
 PARTS: Final = {
     "groups": GroupSettings,
+    "transactions": TransactionSettings,
     "fetching": FetchingSettings,
     "cleaning": CleaningSettings,
     "quotas": QuotaSettings,
@@ -205,6 +212,7 @@ class NodeConfig:
     fetching: FetchingSettings = field(default_factory=FetchingSettings)
 
     groups: GroupSettings = field(default_factory=GroupSettings)
+    transactions: TransactionSettings = field(default_factory=TransactionSettings)
     tokens: TokenSettings = field(default_factory=TokenSettings)
 
     log_dir_reserved_bytes: int = setting(

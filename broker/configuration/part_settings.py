@@ -65,6 +65,37 @@ class GroupSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TransactionSettings:
+    """Settings of transactions."""
+
+    timeout_ms_max: int = setting(
+        "transaction.max.timeout.ms", Integer(1, MAX_INT32), 900_000,
+        "Longest `transaction.timeout.ms` that a producer may request.",
+    )
+    id_expiration_ms: int = setting(
+        "transactional.id.expiration.ms", Integer(1, MAX_INT32), 7 * 24 * 3_600_000,
+        "Forget a transactional id this long after its last transaction.",
+    )
+    topic_partitions: int = setting(
+        "transaction.state.log.num.partitions", Integer(1, 10_000), 50,
+        "Partitions of `__transaction_state`, which is created for the first transactional producer.",
+    )
+    topic_replication_factor: int = setting(
+        "transaction.state.log.replication.factor", Integer(1, 32_767), 1,
+        "Replicas of `__transaction_state`, which is created only when enough brokers are in service. Kafka: 3.",
+        default_text="that of `offsets.topic.replication.factor`",
+    )
+    topic_min_in_sync_replicas: int | None = setting(
+        "transaction.state.log.min.isr", Integer(1, 32_767), None,
+        "`min.insync.replicas` of `__transaction_state`. Kafka: 2.", default_text="that of other topics",
+    )
+    topic_segment_bytes: int = setting(
+        "transaction.state.log.segment.bytes", Integer(1024, MAX_INT32), 2**20,
+        "Segment size of `__transaction_state`. A new coordinator reads all that is not compacted. Kafka: 100 MiB.",
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FetchingSettings:
     """Settings of followers' fetches."""
 

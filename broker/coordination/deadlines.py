@@ -41,6 +41,10 @@ class Deadlines(Generic[Key]):
         if queued_ms is None or at_ms < queued_ms:
             self._queue(key, at_ms)
 
+    def set_if_earlier(self, key: Key, at_ms: float) -> None:
+        """Set the key's deadline, unless it has an earlier one."""
+        self.set(key, min(at_ms, self._at_ms.get(key, at_ms)))
+
     def clear(self, key: Key) -> None:
         """Remove the key's deadline, if any."""
         self._at_ms.pop(key, None)

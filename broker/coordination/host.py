@@ -82,6 +82,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         self._events = events
         self._shards: dict[int, ShardType] = {}
         self._due: set[int] = set()
+        self._not_served: set[int] = set()
         self._loads: set[asyncio.Task[None]] = set()
         self._working: asyncio.Task[None] | None = None
         self._creating: asyncio.Task[None] | None = None
@@ -238,8 +239,11 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         try:
             replica = self._context.replica(topic.topic_id, partition)
         except RefusedError as refused:
-            self._log.warning(self._events.not_served, partition=partition, reason=refused.message)
+            if partition not in self._not_served:
+                self._not_served.add(partition)
+                self._log.warning(self._events.not_served, partition=partition, reason=refused.message)
             return
+        self._not_served.discard(partition)
         shard = self._shards.get(partition)
         if not replica.is_leader or (shard is not None and shard.leads):
             return

@@ -22,12 +22,13 @@ from broker.clock import Clock
 from broker.coordination.effects import Call, Effects, Now, Write
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.producer import Producer
 from broker.purgatory import Completion, Outcome, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.log_answers import DamagedRangeError
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
-from wire.record_batch import Record, RecordBatch, build_batch, iterate_batches
+from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, iterate_batches
 
 READ_BYTES: Final = 16 * 1024
 """Read at once, before other tasks run: some milliseconds if each batch has one small record."""
@@ -94,6 +95,7 @@ class Shard(ABC, Generic[Core]):
         self._write_timeout_ms = write_timeout_ms
         self.is_loaded = False
         self.is_over = False
+        self._last_failure = ErrorCode.NONE
         self._context = context
         self._calls = itertools.count(1)
         self._futures: dict[Call, asyncio.Future[Any]] = {}
@@ -196,9 +198,11 @@ class Shard(ABC, Generic[Core]):
         """
         call = next(self._calls)
         self._answers[call] = None
-        question(self.core, call, self.now())
-        self._carry_out()
-        answer = self._answers.pop(call)
+        try:
+            question(self.core, call, self.now())
+            self._carry_out()
+        finally:
+            answer = self._answers.pop(call)
         if answer is not None:
             return answer
         future: asyncio.Future[Any] = self._context.loop.create_future()
@@ -254,9 +258,12 @@ class Shard(ABC, Generic[Core]):
         try:
             last_offset = self._append_all(write)
         except (RefusedError, OutcomeUnknownError) as error:
-            logger().warning(self.events.failed_write, log=self.replica.name, reason=error.message)
+            if error.code is not self._last_failure:
+                self._last_failure = error.code
+                logger().warning(self.events.failed_write, log=self.replica.name, reason=error.message)
             write.failed(_code_for_clients(error.code), self.now())
             return
+        self._last_failure = ErrorCode.NONE
         write.appended()
         self._commit_in_order(last_offset, write)
 
@@ -275,16 +282,18 @@ class Shard(ABC, Generic[Core]):
             raise not_coordinator()
         wall_ms = self._context.clock.wall_ms()
         buffer = bytearray()
-        batch: list[tuple[bytes, bytes | None, tuple[()], int]] = []
+        batch: list[RecordFields] = []
         size_bytes = 0
         for key, value in write.records:
             batch.append((key, value, (), wall_ms))
             size_bytes += len(key) + len(value or b"")
             if size_bytes >= BATCH_BYTES:
-                buffer += build_batch(batch)
+                buffer += _build_batch(batch, write.producer)
                 batch, size_bytes = [], 0
         if batch:
-            buffer += build_batch(batch)
+            buffer += _build_batch(batch, write.producer)
+        if write.producer is not None:
+            return self.replica.append_offsets(buffer).last_offset
         return self.replica.append_now(buffer, acks=ACKS_ALL).last_offset
 
     def _wait(self, appended: _PendingWrite, timeout_ms: float) -> None:
@@ -328,6 +337,12 @@ class Shard(ABC, Generic[Core]):
             self.resign()  # after a disk failure of the only replica no other event says so (L1)
         elif self.is_loaded:
             self.execute(lambda core, now: core.expire(now))
+
+
+def _build_batch(records: list[RecordFields], producer: Producer | None) -> bytearray:
+    if producer is None:
+        return build_batch(records)
+    return build_batch(records, producer_id=producer.producer_id, producer_epoch=producer.epoch, is_transactional=True)
 
 
 def not_coordinator() -> RefusedError:

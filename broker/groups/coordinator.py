@@ -5,24 +5,27 @@ It takes requests, log records and the time, and puts answers, records and deadl
 - committed offsets are what the log says below its high watermark, so a new coordinator has the same, and a commit
   succeeds only then;
 - a commit by a former member or generation has no effect (fencing), so it can't move an offset back;
+- T5: offsets of a transaction are pending until its marker is below the high watermark;
 - a group without members, offsets and records is removed, so that clients can't fill the memory with names.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.groups.classic.fencing import commit_error
+from broker.groups.classic.fencing import commit_error, transactional_commit_error
 from broker.groups.classic.group import Group
 from broker.groups.classic.group_state import GroupState
 from broker.groups.classic.member import Joining
 from broker.groups.classic.subscription import CONSUMER, subscribed_topics
 from broker.groups.group_deadlines import Deadline, Event
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
+from broker.groups.pending_records import PendingRecords
 from broker.groups.records import GroupRecord, OffsetRecord, group_record, offset_record
 from broker.groups.topic_offsets import TopicOffsets
+from broker.producer import Producer
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -52,6 +55,10 @@ class GroupCoordinator:
         self._settings = settings
         self._uncommitted: dict[str, Counter[TopicPartition]] = {}
         """By group: partitions whose offsets are in the log and not committed yet."""
+        self._pending: dict[str, PendingRecords[TopicPartition, CommittedOffset | None]] = {}
+        """By group: the offsets of open transactions."""
+        self._pending_groups: dict[int, dict[str, None]] = {}
+        """By producer id: the groups of its transaction."""
         self._topic_offsets = TopicOffsets()
 
     # ---- members
@@ -111,13 +118,14 @@ class GroupCoordinator:
 
     # ---- offsets
 
-    def commit(self, call: Call, commit: OffsetsToCommit, now: Now) -> None:
+    def commit(self, call: Call, commit: OffsetsToCommit, now: Now, producer: Producer | None = None) -> None:
         """Answer with an error code for each partition when the offsets are committed in the log.
 
-        GROUP_ID_NOT_FOUND: an unknown group has no generation.
+        With a `producer` they are pending until its transaction ends. GROUP_ID_NOT_FOUND: an unknown group has no
+        generation.
         """
         self._forget_deleted(commit.group_id)  # first: the log must not have the deletion after this commit
-        refusal = self._commit_error(commit)
+        refusal = self._commit_error(commit, in_transaction=producer is not None)
         if refusal is not ErrorCode.NONE:
             self.effects.answer(call, dict.fromkeys(commit.offsets, refusal))
             return
@@ -138,7 +146,7 @@ class GroupCoordinator:
             self.effects.answer(call, codes)
             self._remove_if_unused(group)
             return
-        self._write_offsets(group, accepted, answer=self._answer_once(call, codes))
+        self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
 
     def _answer_once(self, call: Call, codes: Codes) -> Callable[[ErrorCode], None]:
         """Answer with `codes`; accepted partitions get the outcome of the write."""
@@ -150,11 +158,13 @@ class GroupCoordinator:
 
         return ended
 
-    def _commit_error(self, commit: OffsetsToCommit) -> ErrorCode:
+    def _commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
         unavailable = self._availability_error(commit.group_id)
         group = self.groups.get(commit.group_id)
         if unavailable is not ErrorCode.NONE:
             return unavailable
+        if in_transaction:
+            return transactional_commit_error(group, commit.member_id, commit.instance_id, commit.generation_id)
         if group is None:
             return ErrorCode.GROUP_ID_NOT_FOUND if commit.generation_id >= 0 else ErrorCode.NONE
         return commit_error(group, commit.member_id, commit.instance_id, commit.generation_id)
@@ -166,6 +176,7 @@ class GroupCoordinator:
         *,
         answer: Callable[[ErrorCode], None],
         more: Iterable[LogRecord] = (),
+        producer: Producer | None = None,
     ) -> None:
         """Write offsets to the log and, once committed there, to the group; None deletes."""
         kept = [partition for partition, offset in offsets.items() if offset is not None]
@@ -179,7 +190,11 @@ class GroupCoordinator:
         def committed(now: Now) -> None:
             self._end_commits(group.group_id, kept)
             present = self.groups.get(group.group_id) or self._new(group.group_id, now)
-            self._set_offsets(present, offsets)
+            if producer is None:
+                self._supersede_pending(group.group_id, offsets)
+                self._set_offsets(present, offsets)
+            else:
+                self._hold(group.group_id, producer.producer_id, offsets)
             answer(ErrorCode.NONE)
             self._remove_if_unused(present)
 
@@ -188,7 +203,7 @@ class GroupCoordinator:
             self._remove_if_unused(group)
 
         records = [offset_record(group.group_id, partition, offset) for partition, offset in offsets.items()]
-        self.effects.writes.append(Write([*records, *more], committed, failed, appended))
+        self.effects.writes.append(Write([*records, *more], committed, failed, appended, producer))
 
     def _set_offsets(self, group: Group, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
         """Take over committed offsets from the log; None: deleted."""
@@ -197,8 +212,11 @@ class GroupCoordinator:
                 group.offsets.forget(partition)
             else:
                 group.offsets.commit(partition, offset)
-        under_way = {one.topic for one in self._uncommitted.get(group.group_id, ())}
-        for topic in {partition.topic for partition in offsets}:
+        self._index_topics(group, offsets)
+
+    def _index_topics(self, group: Group, changed: Iterable[TopicPartition]) -> None:
+        under_way = {one.topic for one in self.changing_partitions(group.group_id)}
+        for topic in {partition.topic for partition in changed}:
             if topic in group.offsets.by_topic:
                 self._topic_offsets.add(topic, group.group_id)
             elif topic not in under_way:
@@ -216,6 +234,41 @@ class GroupCoordinator:
         group = self.groups.get(group_id)
         return NO_OFFSETS if group is None else group.offsets
 
+    def changing_partitions(self, group_id: str) -> Collection[TopicPartition]:
+        """The partitions whose offsets may change without another request: by a commit under way, or a transaction."""
+        uncommitted, pending = self._uncommitted.get(group_id, ()), self.unstable_partitions(group_id)
+        return dict.fromkeys([*uncommitted, *pending]) if pending else uncommitted
+
+    # ---- transactions
+
+    def unstable_partitions(self, group_id: str) -> Collection[TopicPartition]:
+        """The partitions with offsets in open transactions: a consumer that starts there must wait (KIP-447)."""
+        pending = self._pending.get(group_id)
+        return () if pending is None else pending.keys
+
+    def _hold(self, group_id: str, producer_id: int, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
+        self._pending.setdefault(group_id, PendingRecords()).add(producer_id, offsets)
+        self._pending_groups.setdefault(producer_id, {})[group_id] = None
+
+    def _supersede_pending(self, group_id: str, partitions: Iterable[TopicPartition]) -> None:
+        if (pending := self._pending.get(group_id)) is not None:
+            pending.supersede(partitions)
+            if not pending.keys:
+                del self._pending[group_id]
+
+    def end_transaction(self, producer_id: int, *, commits: bool) -> None:
+        """The producer's marker is below the high watermark."""
+        for group_id in self._pending_groups.pop(producer_id, ()):
+            self._forget_deleted(group_id)
+            if (pending := self._pending.get(group_id)) is None:
+                continue
+            group, partitions = self.groups[group_id], list(pending.keys)
+            self._set_offsets(group, pending.end(producer_id, commits=commits))
+            self._index_topics(group, partitions)
+            if not pending.keys:
+                del self._pending[group_id]
+            self._remove_if_unused(group)
+
     # ---- administration
 
     def delete_offsets(self, call: Call, group_id: str, partitions: Iterable[TopicPartition]) -> None:
@@ -232,7 +285,8 @@ class GroupCoordinator:
         for one in partitions:
             is_free = in_use is not None and one.topic not in in_use
             codes[one] = ErrorCode.NONE if is_free else ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
-        deleted = [one for one, code in codes.items() if not code and group.offsets.get(one) is not None]
+        pending = self.unstable_partitions(group_id)
+        deleted = [one for one, code in codes.items() if not code and (group.offsets.get(one) or one in pending)]
         if deleted:
             self._write_offsets(group, dict.fromkeys(deleted), answer=self._answer_once(call, codes))
         else:
@@ -246,7 +300,8 @@ class GroupCoordinator:
         elif group.state is not GroupState.EMPTY:
             self.effects.answer(call, ErrorCode.NON_EMPTY_GROUP)
         else:
-            self._delete(group, [one for one, _ in group.offsets], self.effects.once(call))
+            offsets = [*(one for one, _ in group.offsets), *self.unstable_partitions(group_id)]
+            self._delete(group, offsets, self.effects.once(call))
 
     def _delete(self, group: Group, offsets: Iterable[TopicPartition], answer: Callable[[ErrorCode], None]) -> None:
         """Delete the group with these offsets; it can't be used meanwhile."""
@@ -294,7 +349,7 @@ class GroupCoordinator:
         Offsets that are being committed stay: the log would have the deletion after the commit.
         """
         for group in filter(None, map(self.existing_group, group_ids)):
-            under_way = self._uncommitted.get(group.group_id, ())
+            under_way = self.changing_partitions(group.group_id)
             is_managed = group.protocol_type is not None and group.state is GroupState.EMPTY
             expired = group.offsets.expired_partitions(
                 wall_ms=now.wall_ms,
@@ -327,9 +382,10 @@ class GroupCoordinator:
         names = self._topic_offsets.take_deleted(group_id)
         group = self.existing_group(group_id) if names else None
         if group is not None:
-            under_way = (one for one in self._uncommitted.get(group_id, ()) if one.topic in names)
+            under_way = (one for one in self.changing_partitions(group_id) if one.topic in names)
             offsets = list(dict.fromkeys([*group.offsets.of_topics(names), *under_way]))
             self._delete_unused(group, offsets)
+            self._supersede_pending(group_id, offsets)
             for partition in offsets:
                 group.offsets.forget(partition)  # a new topic's consumers must not read it before the write
 
@@ -354,6 +410,13 @@ class GroupCoordinator:
         else:
             self._set_offsets(group, {record.partition: record.committed})
         self._remove_if_unused(group)
+
+    def load_pending(self, record: OffsetRecord, producer_id: int, now: Now) -> None:
+        """Load an offset of a transaction that is open at the end of the log."""
+        if record.group_id not in self.groups:
+            self._new(record.group_id, now)
+        self._topic_offsets.add(record.partition.topic, record.group_id)
+        self._hold(record.group_id, producer_id, {record.partition: record.committed})
 
     def start_sessions(self, group_ids: Iterable[str], now: Now) -> None:
         """Start the sessions of these groups' members after the log is loaded."""
@@ -385,6 +448,6 @@ class GroupCoordinator:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE if is_dead else ErrorCode.NONE
 
     def _remove_if_unused(self, group: Group) -> None:
-        can_be_removed = group.can_be_removed and group.group_id not in self._uncommitted
+        can_be_removed = group.can_be_removed and not self.changing_partitions(group.group_id)
         if can_be_removed and self.groups.get(group.group_id) is group:
             del self.groups[group.group_id]

@@ -7,12 +7,11 @@ OffsetCommitValue, GroupMetadataKey, GroupMetadataValue of Kafka's coordinator. 
 keys (Kafka's newer kinds of groups) are skipped.
 """
 
-import struct
-from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
+from typing import Annotated, ClassVar, Final, NamedTuple
 
 from broker.coordination.effects import LogRecord
+from broker.coordination.versioned import decode_versioned, encode_versioned, version_of
 from broker.groups.offsets import CommittedOffset, TopicPartition
-from wire import codec
 from wire.codec import DecodeError
 from wire.schema import NEVER, Int32, Int64, Message, Versions, between, empty, since
 
@@ -21,8 +20,6 @@ GROUP_KEY_VERSION: Final = 2
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
 GROUP_VALUE_VERSION: Final = 3
-
-_VERSION: Final = struct.Struct(">h")
 
 
 class OffsetCommitKey(Message, frozen=True):
@@ -90,7 +87,7 @@ class GroupRecord(NamedTuple):
 
 def offset_record(group_id: str, partition: TopicPartition, committed: CommittedOffset | None) -> LogRecord:
     """The log record for a committed offset; None deletes it."""
-    key = _encoded(OffsetCommitKey(group_id, partition.topic, partition.partition), OFFSET_KEY_VERSION)
+    key = encode_versioned(OffsetCommitKey(group_id, partition.topic, partition.partition), OFFSET_KEY_VERSION)
     if committed is None:
         return LogRecord(key, None)
     expires_at_ms = committed.expire_timestamp_ms
@@ -102,27 +99,27 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
         -1 if expires_at_ms is None else expires_at_ms,
     )
     version = OFFSET_VALUE_VERSION if expires_at_ms is None else OFFSET_VALUE_VERSION_WITH_EXPIRY
-    return LogRecord(key, _encoded(value, version))
+    return LogRecord(key, encode_versioned(value, version))
 
 
 def group_record(group_id: str, value: GroupMetadataValue | None) -> LogRecord:
     """The log record for a group; None deletes it."""
-    key = _encoded(GroupMetadataKey(group_id), GROUP_KEY_VERSION)
-    return LogRecord(key, None if value is None else _encoded(value, GROUP_VALUE_VERSION))
+    key = encode_versioned(GroupMetadataKey(group_id), GROUP_KEY_VERSION)
+    return LogRecord(key, None if value is None else encode_versioned(value, GROUP_VALUE_VERSION))
 
 
 def read_record(key: bytes | None, value: bytes | None) -> OffsetRecord | GroupRecord | None:
     """Decode a record of the topic; None for unsupported kinds of groups. Raises DecodeError."""
     if key is None:
         raise DecodeError("a record of the offsets topic has no key")
-    version = _version(key)
+    version = version_of(key)
     if version <= OFFSET_KEY_VERSION:
-        name = _decoded(OffsetCommitKey, key)
-        committed = None if value is None else _committed(_decoded(OffsetCommitValue, value))
+        name = decode_versioned(OffsetCommitKey, key)
+        committed = None if value is None else _committed(decode_versioned(OffsetCommitValue, value))
         return OffsetRecord(name.group, TopicPartition(name.topic, name.partition), committed)
     if version == GROUP_KEY_VERSION:
-        group = _decoded(GroupMetadataKey, key).group
-        return GroupRecord(group, None if value is None else _decoded(GroupMetadataValue, value))
+        group = decode_versioned(GroupMetadataKey, key).group
+        return GroupRecord(group, None if value is None else decode_versioned(GroupMetadataValue, value))
     return None
 
 
@@ -134,23 +131,3 @@ def _committed(value: OffsetCommitValue) -> CommittedOffset:
         commit_timestamp_ms=value.commit_timestamp,
         expire_timestamp_ms=None if value.expire_timestamp < 0 else value.expire_timestamp,
     )
-
-
-def _encoded(message: Message, version: int) -> bytes:
-    return b"".join([_VERSION.pack(version), *codec.encode(message, version)])
-
-
-_MessageType = TypeVar("_MessageType", bound=Message)
-
-
-def _decoded(cls: type[_MessageType], data: bytes) -> _MessageType:
-    return codec.decode(cls, memoryview(data)[_VERSION.size :], _version(data))
-
-
-def _version(data: bytes) -> int:
-    if len(data) < _VERSION.size:
-        raise DecodeError(f"a record of the offsets topic has {len(data)} bytes where its version should be")
-    version: int = _VERSION.unpack_from(data)[0]
-    if version < 0:
-        raise DecodeError(f"a record of the offsets topic has the invalid version {version}")
-    return version

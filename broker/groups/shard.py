@@ -5,11 +5,15 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Now
+from broker.coordination.effects import Call, Now, Write
 from broker.coordination.shard import LOAD_RECORDS, LogEvents, Shard, ShardContext
 from broker.groups.coordinator import GroupCoordinator
-from broker.groups.records import read_record
+from broker.groups.pending_records import PendingRecords
+from broker.groups.records import OffsetRecord, read_record
 from broker.replication.replica import Replica
+from logstore.log_answers import AppendResult
+from wire.markers import Marker, read_marker
+from wire.record_batch import RecordBatch
 
 FORGETTING_AT_ONCE: Final = 50
 
@@ -38,6 +42,7 @@ class GroupShard(Shard[GroupCoordinator]):
             replica, GroupCoordinator(settings), context, write_timeout_ms=settings.offsets_commit_timeout_ms
         )
         self._topics = topics
+        self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
         self._deleted_topics: list[str] = []
         """Topics deleted since loading began: a topic with such a name is a new one (S17)."""
 
@@ -50,15 +55,41 @@ class GroupShard(Shard[GroupCoordinator]):
             self.core.start_sessions(group_ids[at : at + LOAD_RECORDS], self.now())
             await asyncio.sleep(0)
 
+    def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
+        if (marker := read_marker(batch)) is not None:
+            return self._undecided.end(marker.producer_id, commits=marker.commits)
+        records = super()._changes_of(batch)
+        if batch.is_transactional:
+            self._undecided.add(batch.producer_id, records)
+            return {}
+        self._undecided.supersede(records)
+        return records
+
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:
         if (record := read_record(key, value)) is not None:
             self.core.load(record, now)
 
     def _on_loaded(self) -> None:
+        for producer_id, key, value in self._undecided:
+            record = read_record(key, value)
+            if isinstance(record, OffsetRecord):
+                self.core.load_pending(record, producer_id, self.now())
+        self._undecided = PendingRecords()
         self.core.on_loaded(topics=self._topics())
         self.core.forget_topics(self._deleted_topics)
 
     # ---- events
+
+    def append_marker(self, marker: Marker, *, bumps_epoch: bool) -> AppendResult:
+        """As `Replica.append_marker`; the transaction's offsets take effect when the marker is committed (T5)."""
+        appended = self.replica.append_marker(marker, bumps_epoch=bumps_epoch)
+
+        def committed(_: Now) -> None:
+            self.core.end_transaction(marker.producer_id, commits=marker.commits)
+
+        self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
+        self._carry_out()
+        return appended
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""

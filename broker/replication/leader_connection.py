@@ -84,6 +84,16 @@ class LeaderConnection(asyncio.BufferedProtocol):
             raise ConnectionAbortedError("the leader does not know the secret of this cluster")
         self._login_due_s = None
 
+    async def switch_to(self, mechanism: str) -> asyncio.Transport:
+        """Agree on another protocol after the login, and give up the transport for it. Raises OSError."""
+        if self._login_due_s is not None:
+            raise ConnectionRefusedError("the login is not possible yet")
+        answer = await self._ask_latest(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(mechanism))
+        if answer.error_code or self._transport is None:
+            raise ConnectionRefusedError(f"{mechanism} was refused")
+        self._wire.close()
+        return self._transport
+
     async def _ask_latest(self, api_key: ApiKey, request: Any) -> Any:
         return await self.ask(api_key, API[api_key].versions.stop - 1, request, timeout_s=LOGIN_TIMEOUT_S)
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from broker.controller.producer_ids import PREFETCH_AT, ProducerIds
-from broker.producer import EPOCH_MAX, Producer
 from broker.errors import OutcomeUnknownError
+from broker.producer import EPOCH_MAX, Producer
 from broker.replication.replica import ACKS_ALL
 from metadata.answers import ProducerIdsAllocated
 from tests.broker.nodes import leader_on, ready, values

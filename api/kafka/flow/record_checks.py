@@ -1,7 +1,7 @@
 """Check the records of a connection's produce requests, and keep their order.
 
-A request whose check runs in a thread delays later ones of its connection, but no others: so appends keep their order
-(S14), and the sequences of idempotent producers arrive in order (S13).
+A request whose check runs in a thread, or whose transaction is being verified, delays later ones of its connection, but
+no others: so appends keep their order (S14), and the sequences of idempotent producers arrive in order (S13).
 """
 
 import asyncio
@@ -10,11 +10,10 @@ from functools import partial
 from typing import Any, TypeVar
 
 from api.batch_checks import BatchSample
-from logstore.append_rules import CheckedBatches
 from wire.errors import RefusedError
 
 T = TypeVar("T")
-Steps = Generator[asyncio.Future[CheckedBatches], CheckedBatches, None]
+Steps = Generator[asyncio.Future[Any], Any, None]
 """Appends batch by batch; yields the checks to wait for, and receives their results or refusals."""
 
 
@@ -26,7 +25,7 @@ class RecordChecks(BatchSample):
     def __init__(self) -> None:
         super().__init__()
         self._turn: asyncio.Future[None] | None = None
-        self._check: asyncio.Future[CheckedBatches] | None = None
+        self._check: asyncio.Future[Any] | None = None
         """The last check in a thread; only one runs at a time."""
 
     @property
@@ -61,7 +60,7 @@ class RecordChecks(BatchSample):
         self,
         steps: Steps,
         conclude: Callable[[], object],
-        pending: asyncio.Future[CheckedBatches] | None,
+        pending: asyncio.Future[Any] | None,
         before: asyncio.Future[None] | None,
         turn: asyncio.Future[None],
     ) -> object:
@@ -78,7 +77,7 @@ class RecordChecks(BatchSample):
         return await answer if isinstance(answer, asyncio.Future) else answer
 
 
-async def _step(steps: Steps, pending: asyncio.Future[CheckedBatches]) -> asyncio.Future[CheckedBatches] | None:
+async def _step(steps: Steps, pending: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
     try:
         try:
             checked = await asyncio.shield(pending)  # a thread cannot be stopped

@@ -1,8 +1,8 @@
 """Produce 3-13: append record batches to partitions that this broker leads.
 
 0-2: listed, but answered with UNSUPPORTED_VERSION (librdkafka compresses only if 0 is listed; KAFKA-18659). 7: zstd. 8:
-error messages, and the invalid records (KIP-467). 10: the current leader (KIP-951). 13: topic ids instead of names
-(KIP-516).
+error messages, and the invalid records (KIP-467). 10: the current leader (KIP-951). 11: TRANSACTION_ABORTABLE. 12: adds
+its partitions to the transaction (KIP-890). 13: topic ids instead of names (KIP-516).
 
 Each partition has its own outcome. With acks=0 there is no answer, so an error closes the connection. With acks=all the
 answer waits in the purgatory, without a task, until the high watermark has passed the records (S2). Invariant (S15):
@@ -19,6 +19,7 @@ from api.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weig
 from api.kafka.context import Caller, is_librdkafka
 from api.kafka.flow.record_checks import Steps
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
+from api.kafka.records.produced_transaction import ProducedTransaction
 from api.kafka.settings import KafkaSettings
 from broker.async_purgatory import AsyncPurgatory
 from broker.errors import OutcomeUnknownError
@@ -111,8 +112,12 @@ class _Produce:
     # -- appending
 
     def append_all(self) -> Steps:
-        """Append the batches of all partitions; yields the checks that run in a thread."""
+        """Append the batches of all partitions; yields the verification of a transaction, and checks in a thread."""
         led, by_id, acks = self._caller.listener.context.led, self._version >= IDS_SINCE, self._request.acks
+        name = self._request.transactional_id
+        transaction = None if name is None else ProducedTransaction(self._caller.listener.context, name, self._version)
+        if transaction is not None and (verifying := transaction.verify(self._request)) is not None:
+            yield verifying
         for topic_data in self._request.topic_data:
             answers: list[PartitionProduceResponse] = []
             self._responses.append(TopicProduceResponse(topic_data.name, topic_data.topic_id, answers))
@@ -130,7 +135,8 @@ class _Produce:
                     checked = self._begin_check(replica, records)
                     if isinstance(checked, asyncio.Future):
                         checked = yield checked
-                    appended = replica.append_now(records, acks=acks, checked=checked)
+                    is_verified = transaction is not None and transaction.admits(replica, records)
+                    appended = replica.append_now(records, acks=acks, checked=checked, in_transaction=is_verified)
                 except (RefusedError, OutcomeUnknownError) as error:
                     answers.append(self._refusal(data, error, topic.topic))
                 else:

@@ -6,7 +6,7 @@ rights are not looked up, and its answer is made from bytes of which only the nu
 Invariant: client and log get what `produce.handle` would give them. So a known partition is forgotten with the image,
 the identity and the ACLs that it was found with (S7, S17), the records go through the same `Replica.append_now`, and
 everything unusual takes the usual way: a request that must wait for earlier ones (S14), several batches, a check in a
-thread.
+thread, the first batch of a transaction.
 """
 
 import asyncio
@@ -20,11 +20,14 @@ from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.order.served_api import ServedApi
 from api.kafka.records import produce
+from api.kafka.records.produced_transaction import transactional_producer
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
+from broker.transactions.transaction import HTTP_ID_PREFIX
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
 from wire.codec import encode
 from wire.connection import RequestFrame, ServerConnection
@@ -47,6 +50,7 @@ if TYPE_CHECKING:
 
 DESTINATIONS_MAX: Final = 100
 """Partitions that one connection remembers, with less than 1 KiB each; the requests for others take the usual way."""
+TRANSACTIONAL_ID_LENGTH_MAX: Final = 200
 BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
 """A thread checks larger batches."""
 NO_RECORDS_BYTES: Final = 4
@@ -76,6 +80,7 @@ class Destination:
         "_pack",
         "_size",
         "acks",
+        "in_transaction",
         "is_flexible",
         "replica",
         "request",
@@ -90,6 +95,7 @@ class Destination:
         self.is_flexible = VERSIONS.is_flexible(version)
         self.request = request
         self.acks = request.acks
+        self.in_transaction = request.transactional_id is not None
         self.topic = topic
         self.replica = replica
         self.timeout_ms = timeout_ms
@@ -191,7 +197,10 @@ class RepeatedProduces:
         destination, records = recognised
         acks, replica = destination.acks, destination.replica
         try:
-            appended = replica.append_now(records, acks=acks, checked=self._check_if_due(replica, records))
+            checked = self._check_if_due(replica, records)
+            appended = replica.append_now(
+                records, acks=acks, checked=checked, in_transaction=destination.in_transaction
+            )
         except (RefusedError, OutcomeUnknownError) as error:
             return produce.refusal(self.caller, frame.header, frame.request(), error, destination.topic)
         if acks == ACKS_NONE:
@@ -223,6 +232,8 @@ class RepeatedProduces:
             records = _only_batch(body, start, is_flexible=found.is_flexible)
             if records is None or (checks.is_next_due(records) and weight_of_batch(records) > LOOP_WEIGHT_MAX):
                 return None
+            if found.in_transaction and not _continues_transaction(found.replica, records):
+                return None
             return found, records
         return None
 
@@ -246,7 +257,7 @@ class RepeatedProduces:
         """Remember the partition of a request that was handled in the usual way, if it has only one."""
         assert isinstance(request, ProduceRequest), request
         topics = request.topic_data
-        if len(topics) != 1 or len(topics[0].partition_data) != 1 or request.transactional_id is not None:
+        if len(topics) != 1 or len(topics[0].partition_data) != 1:
             return
         if not self._is_current():
             self._forget_all()
@@ -278,6 +289,8 @@ class RepeatedProduces:
             or (data.name or data.topic_id.int) in context.written_topics.of(self.caller.identity)
         ):
             return None
+        if request.transactional_id is not None and not self._may_use(request.transactional_id):
+            return None
         try:
             topic = context.led.topic(data.topic_id if version >= produce.IDS_SINCE else data.name)
             replica = topic.replica(index)
@@ -288,11 +301,27 @@ class RepeatedProduces:
         bare = TopicProduceData(data.name, data.topic_id, [PartitionProduceData(index)])
         return Destination(
             version,
-            ProduceRequest(None, acks, request.timeout_ms, [bare]),
+            ProduceRequest(request.transactional_id, acks, request.timeout_ms, [bare]),
             topic.topic,
             replica,
             produce.wait_ms(context.settings, request),
         )
+
+    def _may_use(self, transactional_id: str) -> bool:
+        if len(transactional_id) > TRANSACTIONAL_ID_LENGTH_MAX or transactional_id.startswith(HTTP_ID_PREFIX):
+            return False
+        authorizer = self.caller.listener.context.node.authorizer
+        return authorizer.is_off or authorizer.may(
+            self.caller.identity, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id, logs_refusal=False
+        )
+
+
+def _continues_transaction(replica: Replica, batch: memoryview) -> bool:
+    producer = transactional_producer(batch)
+    try:
+        return producer is not None and replica.log.has_open_transaction(producer.producer_id, producer.epoch)
+    except RefusedError:
+        return False
 
 
 def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryview | None:

@@ -46,3 +46,18 @@ def commit_error(group: GroupFacts, member_id: str, instance_id: str | None, gen
     if refusal is ErrorCode.NONE and group.state is GroupState.COMPLETING_REBALANCE:
         return ErrorCode.REBALANCE_IN_PROGRESS  # the member does not know its new assignment yet
     return refusal
+
+
+def transactional_commit_error(
+    group: GroupFacts | None, member_id: str, instance_id: str | None, generation_id: int
+) -> ErrorCode:
+    """As `commit_error`, for offsets in a transaction; `group` is None if it is unknown.
+
+    Producers from before KIP-447 name no member, and their transactional id fences them. A producer can't take part in
+    a rebalance, so it never gets REBALANCE_IN_PROGRESS.
+    """
+    if group is None:
+        return ErrorCode.ILLEGAL_GENERATION if generation_id >= 0 else ErrorCode.NONE
+    if generation_id < 0 and (group.state is GroupState.EMPTY or (not member_id and instance_id is None)):
+        return ErrorCode.NONE
+    return find_current_member(group, member_id, instance_id, generation_id)[1]

@@ -65,6 +65,8 @@ QUORUM = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartiti
 async def test_any_broker_says_how_far_the_voters_are(three, version):
     await three.create("t")
     leader_id = three.nodes[0].node.quorum.leader_id
+    status = three.members[leader_id].node.quorum.status
+    await until(lambda: all(voter.match_index for voter in status().voters))  # it is refreshed at intervals
 
     async def ends(node) -> list[int]:
         client = await RawClient.connect(node.clients.port)

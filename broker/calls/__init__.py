@@ -1,0 +1,1 @@
+"""Calls between brokers, over their replication listeners."""

@@ -1,0 +1,151 @@
+"""Calls a function on any broker, this one included, over one connection to each.
+
+A call ends with its answer, with RefusedError (it had no effect) or with OutcomeUnknownError (S15). Calls to a broker
+end at once when the controller fences it, so that callers turn to its successor without waiting for a timeout.
+"""
+
+import asyncio
+import itertools
+import ssl
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from broker.calls.connection import CallConnection
+from broker.calls.incoming import IncomingCalls
+from broker.calls.messages import CALLS_MECHANISM, Answer, BrokerCall, Reply, Request, answer_decoder, raw
+from broker.coordination.host import HostContext
+from broker.errors import OutcomeUnknownError
+from broker.replication.fetchers import replication_endpoint
+from broker.replication.leader_connection import open_connection
+from metadata.delta import Delta
+from metadata.image import Image
+from wire.errors import ErrorCode, RefusedError
+from wire.frames import ReceiveBuffers
+
+TIMEOUT_S: Final = 8.0
+"""Handlers that wait for replicas give up after five seconds."""
+
+
+class BrokerCalls:
+    """Used on the node's loop."""
+
+    def __init__(self, context: HostContext, *, tls: Callable[[], ssl.SSLContext | None]) -> None:
+        self._broker_id = context.broker_id
+        self._broker_epoch = context.broker_epoch
+        self._image = context.image
+        self._tls = tls
+        self._buffers = ReceiveBuffers(0)
+        self._numbers = itertools.count()
+        self._links: dict[int, _Link] = {}
+        self.incoming = IncomingCalls(self._buffers, context.on_bug)
+
+    async def call(self, broker_id: int, call: BrokerCall[Answer], *, timeout_s: float = TIMEOUT_S) -> Answer:
+        """Return the broker's answer, or raise its error; NETWORK_EXCEPTION if it can't be reached or is silent.
+
+        The handler must answer well within `timeout_s`: after that time the connection counts as broken.
+        """
+        answer: Answer
+        if broker_id == self._broker_id:
+            answer = await self.incoming.handle(call)
+            return answer
+        if (epoch := self._broker_epoch()) is None:
+            raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is starting: try again soon")
+        link = self._links.get(broker_id)
+        if link is None or link.is_closed:
+            link = self._links[broker_id] = _Link(broker_id, self._connect, self._buffers)
+        request = Request(self._broker_id, epoch, next(self._numbers), type(call).__name__, raw(call))
+        reply = await link.ask(request, timeout_s)
+        if (failure := reply.failure) is not None:
+            kind = OutcomeUnknownError if failure.is_outcome_unknown else RefusedError
+            raise kind(ErrorCode(failure.code), failure.message)
+        answer = answer_decoder(type(call)).decode(reply.answer)
+        return answer
+
+    async def _connect(self, broker_id: int) -> asyncio.Transport:
+        image = self._image()
+        broker = image.brokers.get(broker_id)
+        if broker is None or (endpoint := replication_endpoint(broker)) is None:
+            raise ConnectionRefusedError("it has no listener for other brokers (inter.broker.listener.name)")
+        connection = await open_connection(
+            endpoint, client_id=f"broker-{self._broker_id}", leader_id=broker_id, tls=self._tls(), buffers=self._buffers
+        )
+        try:
+            await connection.log_in(self._broker_id, image.access.secret)
+            return await connection.switch_to(CALLS_MECHANISM)
+        except BaseException:
+            connection.close()
+            raise
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        for broker_id in sorted(delta.changed_brokers & self._links.keys()):
+            broker = image.brokers.get(broker_id)
+            if broker is None or broker.fenced:
+                self._links.pop(broker_id).close("it is not in service")
+
+    async def close(self) -> None:
+        await self.incoming.close()
+        for link in self._links.values():
+            link.close("this node stops")
+        await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
+
+
+class _Link:
+    """One connection to a broker, from before it is open."""
+
+    def __init__(
+        self, broker_id: int, connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]], buffers: ReceiveBuffers
+    ) -> None:
+        self.is_closed = False
+        self._broker_id = broker_id
+        self._loop = asyncio.get_running_loop()
+        self._connection: CallConnection[Reply] | None = None
+        self._waiting: dict[int, tuple[Request, asyncio.Future[Reply | Exception]]] = {}
+        self.connecting = self._loop.create_task(self._open(connect, buffers), name=f"connect to {broker_id}")
+
+    async def _open(
+        self, connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]], buffers: ReceiveBuffers
+    ) -> None:
+        try:
+            self._connection = CallConnection(
+                await connect(self._broker_id),
+                Reply,
+                buffers,
+                on_message=self._on_reply,
+                on_lost=lambda _: self.close("the connection was lost"),
+            )
+        except OSError as error:
+            self.close(str(error) or "no connection in time")
+            return
+        for request, _ in self._waiting.values():
+            self._connection.send(request)
+
+    async def ask(self, request: Request, timeout_s: float) -> Reply:
+        future: asyncio.Future[Reply | Exception] = self._loop.create_future()
+        self._waiting[request.number] = request, future
+        timer = self._loop.call_later(timeout_s, self.close, f"no answer within {timeout_s:g} s")
+        try:
+            if self._connection is not None:
+                self._connection.send(request)
+            outcome = await future
+        finally:
+            timer.cancel()
+            del self._waiting[request.number]
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    def _on_reply(self, _: CallConnection[Reply], reply: Reply) -> None:
+        if (waiting := self._waiting.get(reply.number)) is not None and not waiting[1].done():
+            waiting[1].set_result(reply)
+
+    def close(self, reason: str) -> None:
+        self.is_closed = True
+        self.connecting.cancel()
+        if self._connection is not None:
+            self._connection.close()
+        kind = RefusedError if self._connection is None else OutcomeUnknownError
+        for _, future in self._waiting.values():
+            if not future.done():
+                future.set_result(
+                    kind(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is not reachable: {reason}")
+                )

@@ -1,0 +1,282 @@
+"""The coordinator of the transactional ids in one partition of `__transaction_state`, as a pure core.
+
+`transitions` has the rules; this module orders their effects. A state counts as soon as it is in the log, so the next
+transaction can begin while the last one's Complete record is replicated. Each answer is a `Transaction` or a
+`RefusedError`. Invariants:
+- T2: an answer waits until the state that it rests on is below the high watermark;
+- T1: markers leave only after the decision is below the high watermark, and Complete is written only after all of them;
+- T3, S20: an ongoing transaction has a deadline on the monotonic clock; a new coordinator starts its timeout again.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from broker.configuration.part_settings import TransactionSettings
+from broker.coordination.effects import Call, Effects, Now, Write
+from broker.transactions import transitions
+from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, AwaitEnd, EndTransaction, InitProducer
+from broker.transactions.records import transaction_record
+from broker.transactions.transaction import ENDING, State, Transaction
+from wire.errors import ErrorCode, RefusedError
+
+RETRY_MS: Final = 100
+"""After the log has refused a write of the coordinator's own."""
+EXPIRY_RETRY_MS: Final = 10_000
+LOADED_LIFETIME_MS_MIN: Final = 3_600_000
+"""Only the wall clock knows the age of a loaded id, and it may be wrong: its producer gets this long to return."""
+DUE_AT_ONCE: Final = 100
+
+Outcome = Transaction | RefusedError
+Rule = Callable[[Transaction, Now], Transaction]
+
+
+class Timer(Enum):
+    TIMEOUT = auto()
+    COMPLETION = auto()
+    EXPIRY = auto()
+    WAITING = auto()
+
+
+class _Request(NamedTuple):
+    call: Call
+    rule: Rule
+    deadline_ms: float
+    always_writes: bool
+    """A repeat is written again: that proves that no other coordinator has gone on meanwhile."""
+
+
+@dataclass(slots=True)
+class _Uncommitted:
+    """A write, and the answers that wait for it."""
+
+    answers: list[tuple[Call, Outcome]] = field(default_factory=list)
+    is_appended: bool = False
+    is_committed: bool = False
+    failure: RefusedError | None = None
+
+
+class TransactionCoordinator:
+    """The transactional ids whose records lie in one partition."""
+
+    def __init__(self, settings: TransactionSettings, new_producer: transitions.NewProducer) -> None:
+        self.effects: Effects[tuple[Timer, str]] = Effects()
+        self.transactions: dict[str, Transaction] = {}
+        self.decided: deque[Transaction] = deque()
+        """The driver takes these, has their markers written, and calls `on_markers_written`."""
+        self.timed_out: deque[Transaction] = deque()
+        """The driver takes these and reports them."""
+        self._settings = settings
+        self._new_producer = new_producer
+        self._uncommitted: dict[str, _Uncommitted] = {}
+        self._waiting: dict[str, list[_Request]] = {}
+
+    # ---- requests
+
+    def init_producer(self, call: Call, asked: InitProducer, now: Now) -> None:
+        """The answer is PrepareAbort if the producer must ask again; raises the errors of `new_producer`."""
+        name, limit_ms = asked.transactional_id, self._settings.timeout_ms_max
+        if not 0 < asked.timeout_ms <= limit_ms:
+            raise RefusedError(
+                ErrorCode.INVALID_TRANSACTION_TIMEOUT,
+                f"transaction.timeout.ms={asked.timeout_ms} must be from 1 to transaction.max.timeout.ms={limit_ms}",
+            )
+        if name not in self.transactions:
+            first = Transaction(
+                transactional_id=name,
+                producer=self._new_producer(),
+                previous=asked.expected,
+                timeout_ms=asked.timeout_ms,
+            )
+            self._write(first, now)
+            self._answer(name, call, first)
+            return
+
+        def rule(known: Transaction, _: Now) -> Transaction:
+            return transitions.initialize(known, asked.expected, asked.timeout_ms, self._new_producer)
+
+        self._handle(name, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=True), now)
+
+    def add_partitions(self, call: Call, asked: AddPartitions, now: Now) -> None:
+        def rule(known: Transaction, now: Now) -> Transaction:
+            if asked.verify_only:
+                transitions.check_current(known, asked.producer)
+                return known
+            return transitions.add(known, asked.producer, asked.partitions, now.wall_ms)
+
+        self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=False), now)
+
+    def end(self, call: Call, asked: EndTransaction, now: Now) -> None:
+        def rule(known: Transaction, _: Now) -> Transaction:
+            if asked.raises_epoch:
+                ended = transitions.end_epoch(known, asked.producer, self._new_producer, commits=asked.commits)
+            else:
+                ended = transitions.end_in_epoch(known, asked.producer, commits=asked.commits)
+            if ended is known or not asked.commits or asked.receipt is None:
+                return ended
+            return replace(ended, receipt=asked.receipt)
+
+        self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=True), now)
+
+    def await_end(self, call: Call, asked: AwaitEnd, now: Now) -> None:
+        def rule(known: Transaction, _: Now) -> Transaction:
+            transitions.check_not_ending(known)
+            return known
+
+        request = _Request(call, rule, now.monotonic_ms + asked.wait_ms, always_writes=False)
+        self._handle(asked.transactional_id, request, now)
+
+    def abort(self, call: Call, asked: AbortTransaction, now: Now) -> None:
+        def rule(known: Transaction, _: Now) -> Transaction:
+            if known.state is State.ONGOING:
+                return transitions.fence(known, self._new_producer)
+            return transitions.end_in_epoch(known, known.next_producer, commits=False)
+
+        self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms, always_writes=True), now)
+
+    def _handle(self, name: str, request: _Request, now: Now) -> None:
+        if self._is_appending(name):
+            self._waiting.setdefault(name, []).append(request)
+            return
+        if (known := self.transactions.get(name)) is None:
+            reason = f"the transactional id {name!r} is unknown or has expired: start a new producer"
+            self._answer(name, request.call, RefusedError(ErrorCode.INVALID_PRODUCER_ID_MAPPING, reason))
+            return
+        try:
+            changed = request.rule(known, now)
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.CONCURRENT_TRANSACTIONS:
+                self._answer(name, request.call, refused)
+            elif now.monotonic_ms < request.deadline_ms:
+                self._waiting.setdefault(name, []).append(request)
+                self.effects.deadlines.set_if_earlier((Timer.WAITING, name), request.deadline_ms)
+            else:
+                self.effects.answer(request.call, refused)
+            return
+        if changed is not known or request.always_writes:
+            self._write(changed, now)
+        self._answer(name, request.call, changed)
+
+    def _handle_waiting(self, name: str, now: Now) -> None:
+        self.effects.deadlines.clear((Timer.WAITING, name))
+        for request in self._waiting.pop(name, ()):
+            self._handle(name, request, now)
+
+    def _answer(self, name: str, call: Call, outcome: Outcome) -> None:
+        """Answer when the last write of the id is committed."""
+        write = self._uncommitted.get(name)
+        if write is None:
+            self.effects.answer(call, outcome)
+        elif write.failure is not None:
+            self.effects.answer(call, write.failure)
+        else:
+            write.answers.append((call, outcome))
+
+    # ---- the log
+
+    def load(self, transaction: Transaction) -> None:
+        """Take the last record of an id, before `start`."""
+        self.transactions[transaction.transactional_id] = transaction
+
+    def start(self, now: Now) -> None:
+        """Go on where the last coordinator stopped."""
+        lifetime_ms = self._settings.id_expiration_ms
+        for name, known in self.transactions.items():
+            if known.state is State.ONGOING:
+                self._set(Timer.TIMEOUT, name, known.timeout_ms, now)
+            elif known.state in ENDING:
+                self.decided.append(known)
+            else:
+                left_ms = max(lifetime_ms - (now.wall_ms - known.update_ms), LOADED_LIFETIME_MS_MIN)
+                self._set(Timer.EXPIRY, name, min(left_ms, lifetime_ms), now)
+
+    def _is_appending(self, name: str) -> bool:
+        """Whether the driver has yet to append a write; it may refuse it, so nothing can build on it."""
+        write = self._uncommitted.get(name)
+        return write is not None and not write.is_appended
+
+    def _write(self, changed: Transaction, now: Now, on_appended: Callable[[], None] = lambda: None) -> None:
+        changed = replace(changed, update_ms=now.wall_ms)
+        name = changed.transactional_id
+        known, earlier, write = self.transactions.get(name), self._uncommitted.get(name), _Uncommitted()
+        is_new_state = known is None or known.state is not changed.state
+        self._uncommitted[name] = write
+
+        def appended() -> None:
+            write.is_appended = True
+            self._enter(changed, now, is_new_state=is_new_state)
+            on_appended()
+            self._handle_waiting(name, now)
+
+        def committed(_: Now) -> None:
+            write.is_committed = True
+            if self._uncommitted.get(name) is write:
+                del self._uncommitted[name]
+            self.effects.answers += write.answers
+            if is_new_state and changed.state in ENDING:
+                self.decided.append(changed)
+
+        def failed(code: ErrorCode, now: Now) -> None:
+            write.failure = RefusedError(code, f"the state of {name!r} could not be replicated: try again")
+            self.effects.answers += [(call, write.failure) for call, _ in write.answers]
+            write.answers.clear()
+            if not write.is_appended:
+                del self._uncommitted[name]
+                if earlier is not None and not earlier.is_committed:
+                    self._uncommitted[name] = earlier
+                self._handle_waiting(name, now)
+
+        self.effects.writes.append(Write([transaction_record(changed)], committed, failed, appended))
+
+    def _enter(self, changed: Transaction, now: Now, *, is_new_state: bool) -> None:
+        """Take a state that is in the log, with its timer."""
+        name = changed.transactional_id
+        self.transactions[name] = changed
+        if is_new_state:
+            for timer in (Timer.TIMEOUT, Timer.COMPLETION, Timer.EXPIRY):
+                self.effects.deadlines.clear((timer, name))
+        if changed.state is State.DEAD:
+            del self.transactions[name]
+        elif changed.is_idle:
+            self._set(Timer.EXPIRY, name, self._settings.id_expiration_ms, now)
+        elif changed.state is State.ONGOING and is_new_state:
+            self._set(Timer.TIMEOUT, name, changed.timeout_ms, now)
+
+    # ---- the coordinator's own steps
+
+    def on_markers_written(self, name: str, now: Now) -> None:
+        """Every partition of a `decided` transaction has committed its marker."""
+        self._step(Timer.COMPLETION, name, now)
+
+    def expire(self, now: Now) -> None:
+        """Handle deadlines that have passed; the driver calls again if there are more."""
+        for _ in range(DUE_AT_ONCE):
+            if (due := self.effects.deadlines.pop_due(now.monotonic_ms)) is None:
+                return
+            timer, name = due
+            if timer is Timer.WAITING:
+                self._handle_waiting(name, now)
+            else:
+                self._step(timer, name, now)
+
+    def _step(self, timer: Timer, name: str, now: Now) -> None:
+        """Write the next state; the timer repeats this until the log has it."""
+        self._set(timer, name, EXPIRY_RETRY_MS if timer is Timer.EXPIRY else RETRY_MS, now)
+        if self._is_appending(name):
+            return
+        known = self.transactions[name]
+        if timer is Timer.COMPLETION:
+            self._write(transitions.complete(known), now)
+        elif timer is Timer.EXPIRY:
+            self._write(replace(known, state=State.DEAD), now)
+        else:
+            with suppress(RefusedError):  # the epochs are used up, and the next producer id is not there yet
+                self._write(transitions.fence(known, self._new_producer), now, lambda: self.timed_out.append(known))
+
+    def _set(self, timer: Timer, name: str, after_ms: float, now: Now) -> None:
+        self.effects.deadlines.set((timer, name), now.monotonic_ms + after_ms)

@@ -1,0 +1,89 @@
+"""Has the markers of a decided transaction written, until every partition has committed its own (T1, T3).
+
+Leaders are asked side by side, and one that fails delays no other. A partition whose topic id is gone needs no marker,
+and a new topic of the same name gets none (S17).
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.transactions.calls import MarkedPartition, WriteMarkers
+from broker.transactions.transaction import COMMITTED, Transaction, TransactionPartition
+from metadata.image import Image
+from wire.errors import ErrorCode, RefusedError
+from wire.markers import Marker
+
+FIRST_PAUSE_S: Final = 0.01
+PAUSE_S_MAX: Final = 0.25
+REPORT_AFTER_S: Final = 15.0
+
+_SETTLED: Final = frozenset({ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH})
+"""A partition that knows a later epoch of the producer has ended this transaction."""
+
+_Share = dict[TransactionPartition, MarkedPartition]
+
+
+class MarkerDelivery:
+    """The markers of one transaction, from one coordinator."""
+
+    def __init__(
+        self, transaction: Transaction, coordinator_epoch: int, calls: BrokerCalls, image: Callable[[], Image]
+    ) -> None:
+        self._transaction = transaction
+        self._marker = Marker(*transaction.producer, transaction.state in COMMITTED, coordinator_epoch)
+        self._calls = calls
+        self._image = image
+        self._report_s: float | None = asyncio.get_running_loop().time() + REPORT_AFTER_S
+
+    async def run(self) -> None:
+        await self._deliver(sorted(self._transaction.partitions))
+
+    async def _deliver(self, partitions: list[TransactionPartition]) -> None:
+        pause_s = FIRST_PAUSE_S
+        while shares := self._by_leader(partitions):
+            if len(shares) > 1:
+                await asyncio.gather(*(self._deliver(list(share)) for share in shares.values()))
+                return
+            failures = await self._ask(*shares.popitem())
+            if not failures:
+                return
+            self._report_if_late(failures)
+            partitions = list(failures)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _by_leader(self, partitions: list[TransactionPartition]) -> dict[int | None, _Share]:
+        image = self._image()
+        shares: dict[int | None, _Share] = {}
+        for one in partitions:
+            if (state := image.partition(one.topic_id, one.partition)) is not None:
+                leader = image.leader_of(image.topics[one.topic_id], one.partition)
+                share = shares.setdefault(None if leader is None else leader.broker_id, {})
+                share[one] = MarkedPartition(one.topic_id, one.partition, state.leader_epoch)
+        return shares
+
+    async def _ask(self, leader_id: int | None, share: _Share) -> dict[TransactionPartition, str]:
+        """Return the partitions that still need the marker, with the reasons."""
+        if leader_id is None:
+            return dict.fromkeys(share, "it has no leader")
+        call = WriteMarkers(self._marker, self._transaction.raised_epoch, tuple(share.values()))
+        try:
+            codes = await self._calls.call(leader_id, call)
+        except (RefusedError, OutcomeUnknownError) as error:
+            return dict.fromkeys(share, error.message)
+        return {one: ErrorCode(code).name for one, code in zip(share, codes, strict=True) if code not in _SETTLED}
+
+    def _report_if_late(self, failures: dict[TransactionPartition, str]) -> None:
+        if self._report_s is not None and asyncio.get_running_loop().time() >= self._report_s:
+            self._report_s = None
+            first, reason = next(iter(failures.items()))
+            logger().warning(
+                "transaction marker delayed",
+                transactional_id=self._transaction.transactional_id,
+                log=f"{first.topic}-{first.partition}",
+                reason=reason,
+            )

@@ -1,0 +1,147 @@
+"""What this broker does for transactions as the leader of partitions and as the coordinator of groups.
+
+It verifies that records and offsets belong to an ongoing transaction, and writes the markers that end it. All markers
+of a leader pass through here, so that verifications in flight notice them.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from weakref import WeakValueDictionary
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.coordination.host import HostContext
+from broker.errors import OutcomeUnknownError
+from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
+from broker.groups.host import OFFSETS_TOPIC, GroupHost
+from broker.producer import Producer
+from broker.purgatory import Completion, Outcome
+from broker.replication.divergence import NO_EPOCH
+from broker.replication.replica import Replica
+from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPartition, WriteMarkers
+from broker.transactions.host import RETRIABLE, TransactionHost
+from broker.transactions.transaction import TransactionPartition
+from broker.transactions.verification import Guard, Verification, check_verified
+from metadata.versions import check_transactions
+from wire.errors import ErrorCode, RefusedError
+
+
+class Participant:
+    """Used on the node's loop."""
+
+    def __init__(
+        self, context: HostContext, transactions: TransactionHost, groups: GroupHost, calls: BrokerCalls
+    ) -> None:
+        self._context = context
+        self._transactions = transactions
+        self._groups = groups
+        self._guards: WeakValueDictionary[tuple[Replica, int], Guard] = WeakValueDictionary()
+        calls.incoming.serve(WriteMarkers, self.write_markers)
+
+    # ---- records and offsets
+
+    async def verify(
+        self, transactional_id: str, producer: Producer, replicas: Iterable[Replica], *, adds: bool
+    ) -> dict[Replica, Verification]:
+        """Ask the coordinator whether the transaction has these partitions, or have it add them.
+
+        Pass the result to `check_verified`, which raises INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING,
+        TRANSACTION_ABORTABLE (not added), UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
+        """
+        found = {
+            replica: Verification(replica, producer, self._guards.setdefault((replica, producer.producer_id), Guard()))
+            for replica in replicas
+        }
+        named = {
+            TransactionPartition(replica.topic, replica.partition, replica.key[0]): one
+            for replica, one in found.items()
+        }
+        try:
+            check_transactions(self._context.image())
+            membership = await self._transactions.call_coordinator(
+                transactional_id, AddPartitions(transactional_id, producer, tuple(named), verify_only=not adds)
+            )
+        except (RefusedError, OutcomeUnknownError) as error:
+            code = ErrorCode.INVALID_PRODUCER_EPOCH if error.code is ErrorCode.PRODUCER_FENCED else error.code
+            for one in found.values():
+                one.refusal = RefusedError(code, f"the transaction is not verified: {error.message}")
+            return found
+        for one in found.values():
+            one.coordinator_epoch = membership.coordinator_epoch
+        for partition in membership.missing:
+            named[partition].refusal = RefusedError(
+                ErrorCode.TRANSACTION_ABORTABLE,
+                f"{partition.topic}-{partition.partition} was not added to a transaction of {transactional_id!r}",
+            )
+        return found
+
+    async def commit_offsets(
+        self,
+        transactional_id: str,
+        producer: Producer,
+        commit: OffsetsToCommit,
+        *,
+        adds: bool,
+        precondition: Callable[[GroupCoordinator], None] = lambda _: None,
+    ) -> Codes:
+        """Write offsets of a group that this broker coordinates; they take effect when the transaction commits (T5).
+
+        `precondition` may raise, in the same turn of the loop as the write. Raises as `GroupHost.shard` and as
+        `check_verified`, but COORDINATOR_LOAD_IN_PROGRESS while the transaction's coordinator cannot be asked.
+        """
+        replica = self._groups.shard(commit.group_id).replica
+        verifications = {}
+        if not replica.log.has_open_transaction(*producer):
+            verifications = await self.verify(transactional_id, producer, [replica], adds=adds)
+        shard = self._groups.shard(commit.group_id)
+        try:
+            check_verified(shard.replica, producer, verifications)
+        except RefusedError as refused:
+            if refused.code in RETRIABLE:  # every client retries this code, and keeps the group's coordinator
+                raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, refused.message) from None
+            raise
+        precondition(shard.core)
+        answer = shard.ask(commit.group_id, lambda core, call, now: core.commit(call, commit, now, producer))
+        codes: Codes | ErrorCode = await answer if isinstance(answer, asyncio.Future) else answer
+        return dict.fromkeys(commit.offsets, codes) if isinstance(codes, ErrorCode) else codes
+
+    # ---- markers
+
+    async def write_markers(self, asked: WriteMarkers) -> list[int]:
+        """Append the markers at once and wait until they are committed; a leader epoch of -1 is not checked."""
+        check_transactions(self._context.image())
+        outcomes = [self._write_marker(asked, partition) for partition in asked.partitions]
+        return [await outcome if isinstance(outcome, asyncio.Future) else outcome for outcome in outcomes]
+
+    def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> ErrorCode | asyncio.Future[ErrorCode]:
+        marker = asked.marker
+        try:
+            replica = self._context.replica(partition.topic_id, partition.partition)
+            if not replica.is_leader or partition.leader_epoch not in (NO_EPOCH, replica.leader_epoch):
+                return ErrorCode.NOT_LEADER_OR_FOLLOWER
+            owner = self._groups.shard_at(partition.partition) if replica.topic == OFFSETS_TOPIC else replica
+            offset = owner.append_marker(marker, bumps_epoch=asked.raised_epoch).last_offset
+        except (RefusedError, OutcomeUnknownError) as error:
+            return error.code
+        if not asked.raised_epoch:  # else the log refuses the transaction's records by their epoch
+            self._void_verifications(replica, marker.producer_id)
+        return ErrorCode.NONE if replica.high_watermark > offset else self._when_committed(replica, offset)
+
+    def _void_verifications(self, replica: Replica, producer_id: int) -> None:
+        if (guard := self._guards.pop((replica, producer_id), None)) is not None:
+            guard.has_seen_marker = True
+
+    def _when_committed(self, replica: Replica, offset: int) -> asyncio.Future[ErrorCode]:
+        future: asyncio.Future[ErrorCode] = self._context.shards.loop.create_future()
+
+        def complete(completion: Completion) -> None:
+            if future.done():
+                return
+            if isinstance(completion, Outcome):
+                future.set_result(ErrorCode.NONE if completion is Outcome.REACHED else ErrorCode.REQUEST_TIMED_OUT)
+            else:
+                future.set_result(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+        self._context.shards.purgatory.wait(
+            replica.safe_key, offset + 1, timeout_ms=REPLICAS_WAIT_MS, complete=complete
+        )
+        return future

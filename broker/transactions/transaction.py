@@ -1,0 +1,73 @@
+"""What a coordinator knows of a transactional id, as an immutable value."""
+
+from enum import IntEnum
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+
+from broker.producer import Producer
+
+HTTP_ID_PREFIX: Final = "__http."
+"""Of the transactional ids with which nodes write atomic batches; clients cannot use them."""
+NO_TIME: Final = -1
+
+
+class State(IntEnum):
+    """With Kafka's numbers. An id is Dead when its tombstone is in the log."""
+
+    EMPTY = 0
+    ONGOING = 1
+    PREPARE_COMMIT = 2
+    PREPARE_ABORT = 3
+    COMPLETE_COMMIT = 4
+    COMPLETE_ABORT = 5
+    DEAD = 6
+
+    @property
+    def label(self) -> str:
+        """Kafka's name, as in `PrepareCommit`."""
+        return self.name.title().replace("_", "")
+
+
+ENDING: Final = frozenset({State.PREPARE_COMMIT, State.PREPARE_ABORT})
+COMMITTED: Final = frozenset({State.PREPARE_COMMIT, State.COMPLETE_COMMIT})
+ABORTED: Final = frozenset({State.PREPARE_ABORT, State.COMPLETE_ABORT})
+
+
+class TransactionPartition(NamedTuple):
+    """Only the id identifies the topic (S17); the name is for operators."""
+
+    topic: str
+    partition: int
+    topic_id: UUID
+
+
+class Transaction(Struct, frozen=True, kw_only=True):
+    """A transactional id with its current or last transaction."""
+
+    transactional_id: str
+    producer: Producer
+    """While the transaction ends, the id and epoch of its markers."""
+    timeout_ms: int
+    state: State = State.EMPTY
+    partitions: frozenset[TransactionPartition] = frozenset()
+    previous: Producer | None = None
+    """What the same client was before the last change of its epoch: it may not have got the answer."""
+    next_producer_id: int | None = None
+    """While the transaction ends that has used up the epochs."""
+    raised_epoch: bool = False
+    """Whether the markers have a higher epoch than the records (KIP-890)."""
+    start_ms: int = NO_TIME
+    update_ms: int = NO_TIME
+    receipt: bytes = b""
+    """What the last commit over HTTP left for a repeat of its request."""
+
+    @property
+    def next_producer(self) -> Producer:
+        """The id and epoch with which the client goes on."""
+        return self.producer if self.next_producer_id is None else Producer(self.next_producer_id, 0)
+
+    @property
+    def is_idle(self) -> bool:
+        return self.state is not State.ONGOING and self.state not in ENDING

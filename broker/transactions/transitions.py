@@ -1,0 +1,157 @@
+"""The rules of a transactional id: each function returns its next state, or raises Kafka's refusal.
+
+    Empty, Complete* --add--> Ongoing --end, fence--> Prepare* --all markers written--> Complete* --init--> Empty
+
+Pure. A producer ends its transactions in one of two ways (KIP-890): in its epoch, or with a new epoch each time.
+Invariants:
+- T2: the only way out of Prepare* is Complete* of the same decision;
+- T4: a successor gets a higher epoch, and only after the predecessor's transaction is complete;
+- a client that repeats its last InitProducerId or EndTxn gets the same producer as the first time.
+"""
+
+from collections.abc import Callable, Collection
+from typing import Final
+
+from msgspec.structs import replace
+
+from broker.producer import EPOCH_MAX, Producer
+from broker.transactions.transaction import (
+    ABORTED,
+    COMMITTED,
+    ENDING,
+    NO_TIME,
+    State,
+    Transaction,
+    TransactionPartition,
+)
+from wire.errors import ErrorCode, RefusedError
+
+LAST_EPOCH: Final = EPOCH_MAX - 1
+"""The last one that a client gets; the one above it is for the markers that fence it."""
+
+NewProducer = Callable[[], Producer]
+"""Returns an unused producer id with epoch 0, or raises RefusedError."""
+
+
+def initialize(known: Transaction, expected: Producer | None, timeout_ms: int, new: NewProducer) -> Transaction:
+    """Give a producer its epoch; an ongoing transaction is aborted instead, and the producer must ask again.
+
+    `expected`: the producer's id and epoch if it recovers from an error (KIP-360); None for a new instance.
+    """
+    check_not_ending(known)
+    is_repeat = expected is not None and expected == known.previous and known.state is not State.ONGOING
+    if expected not in (None, known.producer) and not is_repeat:
+        raise _fenced_error(known)
+    if known.state is State.ONGOING:
+        return replace(fence(known, new), previous=expected)
+    producer = known.producer
+    if not is_repeat:
+        producer = new() if producer.epoch >= LAST_EPOCH else Producer(producer.producer_id, producer.epoch + 1)
+    return replace(
+        known, producer=producer, previous=expected, timeout_ms=timeout_ms, state=State.EMPTY, start_ms=NO_TIME
+    )
+
+
+def add(
+    known: Transaction, producer: Producer, partitions: Collection[TransactionPartition], wall_ms: int
+) -> Transaction:
+    """Add partitions to the transaction, which begins with its first; returns `known` if it has them all."""
+    check_current(known, producer)
+    if known.state is not State.ONGOING:
+        return replace(known, state=State.ONGOING, partitions=frozenset(partitions), start_ms=wall_ms, previous=None)
+    if known.partitions.issuperset(partitions):
+        return known
+    return replace(known, partitions=known.partitions.union(partitions))
+
+
+def end_in_epoch(known: Transaction, producer: Producer, *, commits: bool) -> Transaction:
+    """Decide, for a producer that keeps its epoch; returns `known` for a repeat."""
+    _check_producer(known, producer)
+    if known.state is State.ONGOING:
+        return replace(known, state=_decision(commits=commits), raised_epoch=False)
+    return _repeat(known, commits=commits)
+
+
+def end_epoch(known: Transaction, producer: Producer, new: NewProducer, *, commits: bool) -> Transaction:
+    """Decide, and give the producer a new epoch; returns `known` for a repeat."""
+    if producer == known.previous and known.state in COMMITTED | ABORTED:
+        return _repeat(known, commits=commits)
+    check_current(known, producer)
+    if commits and known.state is not State.ONGOING:  # an abort is allowed: the client can't know what was added
+        raise _state_error(known, commits=commits)
+    return replace(fence(known, new), state=_decision(commits=commits))
+
+
+def fence(known: Transaction, new: NewProducer) -> Transaction:
+    """Abort with markers of the next epoch, after which partitions refuse the producer's records."""
+    producer = known.producer
+    return replace(
+        known,
+        state=State.PREPARE_ABORT,
+        producer=Producer(producer.producer_id, producer.epoch + 1),
+        previous=producer,
+        next_producer_id=new().producer_id if producer.epoch >= LAST_EPOCH else None,
+        raised_epoch=True,
+    )
+
+
+def complete(known: Transaction) -> Transaction:
+    """Every partition has committed its marker."""
+    assert known.state in ENDING, known
+    state = State.COMPLETE_COMMIT if known.state in COMMITTED else State.COMPLETE_ABORT
+    return replace(known, state=state, producer=known.next_producer, next_producer_id=None, partitions=frozenset())
+
+
+def check_current(known: Transaction, producer: Producer) -> None:
+    """Refuse unless this producer may write now."""
+    _check_producer(known, producer)
+    check_not_ending(known)
+
+
+def check_not_ending(known: Transaction) -> None:
+    if known.state in ENDING:
+        raise concurrent_error(known)
+
+
+def concurrent_error(known: Transaction) -> RefusedError:
+    return RefusedError(
+        ErrorCode.CONCURRENT_TRANSACTIONS,
+        f"the last transaction of {known.transactional_id!r} is still ending: try again",
+    )
+
+
+def _check_producer(known: Transaction, producer: Producer) -> None:
+    if producer == known.next_producer:
+        return
+    if producer.producer_id in (known.producer.producer_id, known.next_producer_id) or producer == known.previous:
+        raise _fenced_error(known)
+    raise RefusedError(
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        f"producer_id {producer.producer_id} does not belong to {known.transactional_id!r}: start a new producer",
+    )
+
+
+def _decision(*, commits: bool) -> State:
+    return State.PREPARE_COMMIT if commits else State.PREPARE_ABORT
+
+
+def _repeat(known: Transaction, *, commits: bool) -> Transaction:
+    if known.state not in (COMMITTED if commits else ABORTED):
+        raise _state_error(known, commits=commits)
+    return known
+
+
+def _state_error(known: Transaction, *, commits: bool) -> RefusedError:
+    return RefusedError(
+        ErrorCode.INVALID_TXN_STATE,
+        f"{known.transactional_id!r} has no transaction to {'commit' if commits else 'abort'}: its state is "
+        f"{known.state.label}",
+    )
+
+
+def _fenced_error(known: Transaction) -> RefusedError:
+    return RefusedError(
+        ErrorCode.PRODUCER_FENCED,
+        f"this producer of {known.transactional_id!r} is fenced: a newer one has started, or its transaction timed out "
+        "or was aborted",
+    )

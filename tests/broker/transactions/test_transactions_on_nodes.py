@@ -1,0 +1,224 @@
+"""Transactions through whole nodes: coordinator, calls between brokers, verification, markers, pending offsets."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from broker.errors import OutcomeUnknownError
+from broker.groups.coordinator import OffsetsToCommit
+from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.replication.fetched import visible_batches
+from broker.transactions.calls import (
+    AddPartitions,
+    AwaitEnd,
+    EndTransaction,
+    InitProducer,
+    MarkedPartition,
+    WriteMarkers,
+)
+from broker.transactions.host import RETRIABLE
+from broker.transactions.transaction import State, TransactionPartition
+from broker.transactions.verification import check_verified
+from metadata.requests import DeleteTopicRequest
+from tests.api.kafka.raw_client import RawClient
+from tests.clusters import RealCluster, until
+from wire.errors import ErrorCode, RefusedError
+from wire.markers import Marker
+from wire.messages import ApiKey
+from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from wire.record_batch import build_batch
+
+SETTINGS = ["transaction.state.log.num.partitions=1", "offsets.topic.num.partitions=1"]
+T0 = TopicPartition("t", 0)
+
+
+async def retried(attempt):
+    async with asyncio.timeout(60):
+        while True:
+            try:
+                return await attempt()
+            except (RefusedError, OutcomeUnknownError) as error:
+                if error.code not in RETRIABLE:
+                    raise
+            await asyncio.sleep(0.005)  # sleeps: as a client does between retries
+
+
+class Writer:
+    """A producer with the transactional id `w`, which writes to the topic `t`."""
+
+    def __init__(self, cluster, topic):
+        self.cluster, self.topic = cluster, topic
+        self.producer = None
+
+    @property
+    def node(self):
+        return self.cluster.running_nodes[0]
+
+    async def ask(self, call):
+        return await retried(lambda: self.node.transactions.call_coordinator("w", call))
+
+    async def start(self, timeout_ms=600_000):
+        await retried(self.node.transactions.make_topic)
+        self.producer = (await self.ask(InitProducer("w", timeout_ms))).producer
+        return self
+
+    async def add(self):
+        await self.ask(AddPartitions("w", self.producer, (TransactionPartition("t", 0, self.topic.topic_id),)))
+
+    def request(self, value, sequence=0, partition=0):
+        producer_id, epoch = self.producer
+        batch = build_batch(
+            [(None, value, (), self.node.machine.clock.wall_ms())],
+            producer_id=producer_id,
+            producer_epoch=epoch,
+            base_sequence=sequence,
+            is_transactional=True,
+        )
+        data = TopicProduceData("t", partition_data=[PartitionProduceData(partition, batch)])
+        return ProduceRequest("w", -1, 30_000, [data])
+
+    async def send(self, value, partition=0):
+        client = await RawClient.connect(self.cluster.leader(self.topic, partition).clients.port)
+
+        async def attempt():
+            if code := await produce(client, self.request(value, 0, partition), 12):
+                raise RefusedError(ErrorCode.NETWORK_EXCEPTION if code is ErrorCode.NOT_ENOUGH_REPLICAS else code, "")
+
+        with closing(client):
+            await retried(attempt)
+
+    async def commit_offset(self, offset):
+        await retried(self.node.groups.make_topic)
+        commit = OffsetsToCommit("g", "", None, -1, {T0: CommittedOffset(offset)})
+        codes = await retried(lambda: self.node.participant.commit_offsets("w", self.producer, commit, adds=True))
+        assert {T0: ErrorCode.NONE} == codes
+
+    async def offset(self):
+        """The group's committed offset, and whether a transaction may change it."""
+
+        async def attempt():
+            core = self.node.groups.shard("g").core
+            found = core.offsets_of("g").get(T0)
+            return found and found.offset, T0 in core.unstable_partitions("g")
+
+        return await retried(attempt)
+
+    async def end(self, *, commits, raises_epoch=True):
+        asked = EndTransaction(transactional_id="w", producer=self.producer, commits=commits, raises_epoch=raises_epoch)
+        self.producer = await self.ask(asked)
+        return await self.ask(AwaitEnd("w"))
+
+    def replica(self, partition=0):
+        return self.cluster.leader(self.topic, partition).node.replica(self.topic.topic_id, partition)
+
+    def visible(self, partition=0):
+        fetched = self.replica(partition).fetch_now(0, max_bytes=1 << 20, committed_only=True)
+        return [record.value for batch in visible_batches(fetched) for record in batch.records()]
+
+    async def restart(self):
+        await self.cluster.members[1].stop()
+        started = await self.cluster.start_node(1)
+        await until(lambda: started.is_ready)
+
+
+async def produce(client, request, version):
+    answer = await client.ask(ApiKey.PRODUCE, request, version)
+    return ErrorCode(answer.responses[0].partition_responses[0].error_code)
+
+
+@pytest.fixture
+async def writer(tmp_path):
+    async with RealCluster(tmp_path, settings=SETTINGS) as cluster:
+        yield await Writer(cluster, await cluster.create("t")).start()
+
+
+async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path):
+    async with RealCluster(tmp_path, 3, [*SETTINGS, "default.replication.factor=3"]) as cluster:
+        writer = await Writer(cluster, await cluster.create("t", 3, 3)).start()
+        await asyncio.gather(*(writer.send(b"aborted", partition) for partition in range(3)))
+        await writer.end(commits=False)
+        await asyncio.gather(*(writer.send(b"committed", partition) for partition in range(3)))
+        assert [[], [], []] == [writer.visible(partition) for partition in range(3)]
+        await cluster.members[writer.node.transactions.coordinator_of("w").broker_id].leave()
+        await writer.end(commits=True)
+        await until(lambda: all(cluster.leader(writer.topic, partition).is_up for partition in range(3)))
+        assert [[b"committed"]] * 3 == [writer.visible(partition) for partition in range(3)]
+
+
+async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer):
+    await writer.commit_offset(3)
+    assert (None, True) == await writer.offset()
+    await writer.end(commits=True)
+    await writer.commit_offset(4)
+    await writer.end(commits=False)
+    assert (3, False) == await writer.offset()
+    await writer.commit_offset(5)
+    await writer.restart()
+    assert (3, True) == await writer.offset()
+    await writer.end(commits=True)
+    assert (5, False) == await writer.offset()
+
+
+async def test_a_new_topic_of_the_same_name_gets_no_marker_and_no_offset(writer):
+    await writer.send(b"a")
+    await writer.commit_offset(1)
+    await writer.node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
+    writer.topic = await writer.cluster.create("t")
+    assert State.COMPLETE_COMMIT is (await writer.end(commits=True)).state
+    assert 0 == writer.replica().log.log_end_offset
+    assert (None, False) == await writer.offset()
+    await writer.restart()
+    assert (None, False) == await writer.offset()
+
+
+async def test_a_connection_that_repeats_its_produce_is_verified_for_each_transaction(writer):
+    client = await RawClient.connect(writer.cluster.nodes[0].clients.port)
+    assert ErrorCode.INVALID_TXN_STATE is await produce(client, writer.request(b"not added"), 10)
+    await writer.add()
+    assert [0, 0, 0] == [await produce(client, writer.request(b"a", sequence), 10) for sequence in range(3)]
+    await writer.end(commits=True, raises_epoch=False)
+    assert ErrorCode.INVALID_TXN_STATE is await produce(client, writer.request(b"late", 3), 10)
+    assert ErrorCode.TRANSACTION_ABORTABLE is await produce(client, writer.request(b"late", 3), 11)
+    client.close()
+    assert [b"a"] * 3 == writer.visible()
+
+
+async def test_a_verification_does_not_outlive_its_transaction(writer):
+    await writer.add()
+    verified = await writer.node.participant.verify("w", writer.producer, [writer.replica()], adds=False)
+    check_verified(writer.replica(), writer.producer, verified)
+    await writer.end(commits=False, raises_epoch=False)
+    with pytest.raises(RefusedError, match="may have ended"):
+        check_verified(writer.replica(), writer.producer, verified)
+
+
+async def test_a_former_coordinator_verifies_nothing(writer):
+    await writer.add()
+    of_successor = Marker(*writer.producer, commits=False, coordinator_epoch=99)
+    place = MarkedPartition(writer.topic.topic_id, 0, writer.replica().leader_epoch)
+    asked = WriteMarkers(of_successor, raised_epoch=False, partitions=(place._replace(leader_epoch=77), place))
+    assert [ErrorCode.NOT_LEADER_OR_FOLLOWER, 0] == await writer.node.participant.write_markers(asked)
+    verified = await writer.node.participant.verify("w", writer.producer, [writer.replica()], adds=False)
+    with pytest.raises(RefusedError, match="may have ended"):
+        check_verified(writer.replica(), writer.producer, verified)
+
+
+async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer):
+    await writer.send(b"a")
+    await Writer(writer.cluster, writer.topic).start()
+    assert 2 == writer.replica().last_stable_offset
+    with pytest.raises(RefusedError) as refused:
+        await writer.send(b"b")
+    assert ErrorCode.INVALID_PRODUCER_EPOCH is refused.value.code
+    assert [] == writer.visible()
+
+
+async def test_a_timeout_needs_no_request_after_the_shard_has_ended(monkeypatch, tmp_path):
+    monkeypatch.setattr("broker.transactions.host.RESTART_INTERVAL_S", 0.01)
+    async with RealCluster(tmp_path, settings=SETTINGS) as cluster:
+        writer = await Writer(cluster, await cluster.create("t")).start(timeout_ms=200)
+        await writer.add()
+        writer.node.transactions.shard("w").resign()
+        await until(lambda: writer.replica().high_watermark)
+        assert 1 == writer.node.transactions.counts["timed_out"]
