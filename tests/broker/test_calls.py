@@ -1,0 +1,69 @@
+"""Calls between brokers: who may make them, their order, and how they end."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import CALLS_MECHANISM, BrokerCall
+from broker.errors import OutcomeUnknownError
+from tests.api.kafka.raw_client import RawClient
+from tests.clusters import RealCluster, until
+from wire.errors import ErrorCode, RefusedError
+from wire.messages import ApiKey
+from wire.messages.sasl_handshake import SaslHandshakeRequest
+
+
+class Echo(BrokerCall[bytes], frozen=True):
+    data: bytes
+
+
+class OfLaterRelease(BrokerCall[None], frozen=True):
+    pass
+
+
+async def echo(call):
+    if call.data == b"wait":
+        await asyncio.Event().wait()
+    if call.data == b"refuse":
+        raise RefusedError(ErrorCode.INVALID_REQUEST, "as asked")
+    return call.data
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    async with RealCluster(tmp_path, 3) as made:
+        await until(lambda: all(node.image.has_transactions for node in made.running_nodes))
+        await until(lambda: made.members[1].node.image.brokers[2].in_service)
+        made.members[2].node.calls.incoming.serve(Echo, echo)
+        yield made
+
+
+async def test_a_call_that_waits_delays_no_other_and_doubt_is_no_refusal(cluster):
+    calls = cluster.members[1].node.calls
+    waiting = asyncio.ensure_future(calls.call(2, Echo(b"wait"), timeout_s=600))
+    sent = [b"a", bytes(3 << 20), b"b"]
+    assert sent == await asyncio.gather(*(calls.call(2, Echo(data)) for data in sent))
+    with pytest.raises(RefusedError, match="as asked"):
+        await calls.call(2, Echo(b"refuse"))
+    with pytest.raises(RefusedError, match="same release"):
+        await calls.call(2, OfLaterRelease())
+    await cluster.members[2].stop()
+    with pytest.raises(OutcomeUnknownError):
+        await waiting
+    with pytest.raises(RefusedError, match="not reachable"):
+        await calls.call(9, Echo(b"a"))
+
+
+async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(cluster):
+    with closing(await RawClient.connect(cluster.members[2].listener.port)) as client:
+        answer = await client.ask(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(CALLS_MECHANISM))
+    assert ErrorCode.ILLEGAL_SASL_STATE == answer.error_code
+    node = cluster.members[1].node
+    for _ in range(2):
+        await node.calls.call(2, Echo(b"newer"))
+    earlier_connection = BrokerCalls(node.groups._context, tls=lambda: None)
+    with pytest.raises(OutcomeUnknownError, match="lost"):
+        await earlier_connection.call(2, Echo(b"late"))
+    await earlier_connection.close()

@@ -1,0 +1,275 @@
+"""The coordinator's core over a log in memory: what it answers when, and what the next coordinator finds."""
+
+import itertools
+import random
+from collections import Counter, deque
+from contextlib import suppress
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from broker.configuration.part_settings import TransactionSettings
+from broker.coordination.effects import Now
+from broker.producer import Producer
+from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, EndTransaction, InitProducer
+from broker.transactions.coordinator import LOADED_LIFETIME_MS_MIN, RETRY_MS, TransactionCoordinator
+from broker.transactions.records import read_transaction, transaction_record
+from broker.transactions.transaction import COMMITTED, ENDING, State, Transaction, TransactionPartition
+from broker.transactions.transitions import LAST_EPOCH
+from wire.codec import DecodeError
+from wire.errors import ErrorCode, RefusedError
+
+A, B = (TransactionPartition("t", index, UUID(int=7)) for index in range(2))
+TIMEOUT_MS = 1_000
+SETTINGS = TransactionSettings()
+FIRST, SECOND = Producer(1, 0), Producer(1, 1)
+METHODS = {
+    InitProducer: "init_producer",
+    AddPartitions: "add_partitions",
+    EndTransaction: "end",
+    AbortTransaction: "abort",
+}
+
+
+def init(expected=None):
+    return InitProducer("w", TIMEOUT_MS, expected)
+
+
+def add(producer, partition=A):
+    return AddPartitions("w", producer, (partition,))
+
+
+def end(producer, *, commits=True, raises_epoch=True, receipt=None):
+    return EndTransaction(
+        transactional_id="w", producer=producer, commits=commits, raises_epoch=raises_epoch, receipt=receipt
+    )
+
+
+class Driven:
+    """A core and its driver, with the id `w`."""
+
+    def __init__(self, producer=FIRST):
+        self.now = Now(0, 0)
+        self.log = [
+            transaction_record(Transaction(transactional_id="w", producer=producer, timeout_ms=TIMEOUT_MS, update_ms=0))
+        ]
+        self.answers = {}
+        self.refuses = False
+        self._numbers = itertools.count(100)
+        self.fail_over()
+
+    def fail_over(self):
+        """Writes that are not committed are lost."""
+        self.unsynced = deque()
+        self.open_calls = set()
+        self.core = TransactionCoordinator(SETTINGS, lambda: Producer(next(self._numbers), 0))
+        if self.durable is not None:
+            self.core.load(self.durable)
+        self.core.start(self.now)
+
+    @property
+    def durable(self):
+        return self.log[-1].value and read_transaction(*self.log[-1])
+
+    def carry_out(self):
+        while writes := self.core.effects.take_writes():
+            for write in writes:
+                if self.refuses:
+                    write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now)
+                else:
+                    self.unsynced.append(write)
+                    write.appended()
+        for call, answer in self.core.effects.take_answers():
+            self.open_calls.remove(call)
+            self.answers[call] = answer.code if isinstance(answer, RefusedError) else answer
+
+    def send(self, asked):
+        call = next(self._numbers)
+        self.open_calls.add(call)
+        getattr(self.core, METHODS[type(asked)])(call, asked, self.now)
+        self.carry_out()
+        return call
+
+    def replicate(self, count=1_000):
+        for _ in range(min(count, len(self.unsynced))):
+            write = self.unsynced.popleft()
+            self.log += write.records
+            write.committed(self.now)
+            self.carry_out()
+
+    def ask(self, asked):
+        call = self.send(asked)
+        self.replicate()
+        return self.answers[call]
+
+    def write_markers(self):
+        decided = self.core.decided.popleft()
+        self.core.on_markers_written("w", self.now)
+        self.carry_out()
+        return decided
+
+    def wait(self, ms):
+        self.now = Now(self.now.monotonic_ms + ms, self.now.wall_ms + ms)
+        self.core.expire(self.now)
+        self.carry_out()
+
+
+@pytest.fixture
+def ongoing():
+    driven = Driven()
+    driven.ask(add(FIRST))
+    return driven
+
+
+def test_neither_answer_nor_marker_leaves_before_the_decision_is_durable(ongoing):
+    first, repeat = ongoing.send(end(FIRST)), ongoing.send(end(FIRST))
+    assert ({first, repeat}, 0) == (ongoing.open_calls, len(ongoing.core.decided))
+    ongoing.replicate()
+    assert SECOND == ongoing.answers[first].next_producer == ongoing.answers[repeat].next_producer
+    assert [{A}] == [one.partitions for one in ongoing.core.decided]
+
+
+def test_a_decision_that_is_committed_after_its_timeout_stands(ongoing):
+    call = ongoing.send(end(FIRST))
+    ongoing.unsynced[0].failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, ongoing.now)
+    ongoing.wait(2 * TIMEOUT_MS)
+    assert ErrorCode.COORDINATOR_NOT_AVAILABLE is ongoing.answers[call]
+    ongoing.replicate()
+    assert ErrorCode.INVALID_TXN_STATE is ongoing.ask(end(FIRST, commits=False))
+    assert ErrorCode.INVALID_TXN_STATE is ongoing.ask(AbortTransaction("w"))
+    assert State.PREPARE_COMMIT is ongoing.write_markers().state
+
+
+def test_the_next_transaction_waits_a_moment_for_the_markers_of_the_last(ongoing):
+    ongoing.ask(end(FIRST))
+    too_early = ongoing.send(add(SECOND))
+    ongoing.wait(WAIT_MS // 2)
+    in_time = [ongoing.send(add(SECOND, partition)) for partition in (A, B)]
+    ongoing.wait(WAIT_MS // 2)
+    assert ErrorCode.CONCURRENT_TRANSACTIONS is ongoing.answers[too_early]
+    ongoing.write_markers()
+    ongoing.replicate()
+    assert [{A}, {A, B}] == [ongoing.answers[call].partitions for call in in_time]
+
+
+@pytest.mark.parametrize("epoch", [0, LAST_EPOCH])
+def test_a_repeated_end_gets_the_first_answer_from_any_coordinator(epoch):
+    producer = Producer(1, epoch)
+    driven = Driven(producer)
+    driven.ask(add(producer))
+    first = driven.ask(end(producer, receipt=b"first")).next_producer
+    assert (epoch == LAST_EPOCH) == (first.producer_id != 1)
+    driven.fail_over()
+    assert first == driven.ask(end(producer, receipt=b"other")).next_producer
+    assert Producer(1, epoch + 1) == driven.write_markers().producer
+    driven.replicate()
+    driven.fail_over()
+    assert first == driven.ask(end(producer)).next_producer
+    assert b"first" == driven.ask(init()).receipt
+
+
+@pytest.mark.parametrize("epoch", [0, LAST_EPOCH])
+def test_a_repeated_init_gets_the_first_answer_until_a_successor_starts(epoch):
+    producer = Producer(1, epoch)
+    driven = Driven(producer)
+    first = driven.ask(init(producer)).producer
+    driven.fail_over()
+    assert producer != first == driven.ask(init(producer)).producer
+    driven.ask(init())
+    assert {ErrorCode.PRODUCER_FENCED} == {driven.ask(init(one)) for one in (producer, first)}
+
+
+def test_a_fenced_producer_can_neither_return_nor_abort_the_transaction_of_its_successor(ongoing):
+    assert State.PREPARE_ABORT is ongoing.ask(init()).state
+    ongoing.write_markers()
+    attempts = [init(FIRST), add(FIRST), end(FIRST, commits=False), end(FIRST, raises_epoch=False)]
+    assert {ErrorCode.PRODUCER_FENCED} == set(map(ongoing.ask, attempts))
+    ongoing.ask(add(ongoing.ask(init()).producer))
+    assert {ErrorCode.PRODUCER_FENCED} == set(map(ongoing.ask, attempts))
+    assert State.ONGOING is ongoing.durable.state
+
+
+def test_a_new_coordinator_starts_the_timeout_again_and_more_partitions_do_not(ongoing):
+    ongoing.wait(TIMEOUT_MS - 1)
+    ongoing.fail_over()
+    ongoing.wait(TIMEOUT_MS - 1)
+    assert State.ONGOING is ongoing.ask(add(FIRST, B)).state
+    ongoing.wait(1)
+    ongoing.replicate()
+    assert State.PREPARE_ABORT is ongoing.write_markers().state
+    assert SECOND == ongoing.ask(init(FIRST)).producer, "its producer may go on"
+
+
+def test_an_idle_id_expires_but_not_by_a_jump_of_the_wall_clock():
+    driven = Driven()
+    driven.now = Now(0, 10 * SETTINGS.id_expiration_ms)
+    driven.fail_over()
+    driven.wait(LOADED_LIFETIME_MS_MIN - 1)
+    driven.ask(init(FIRST))
+    driven.wait(SETTINGS.id_expiration_ms - 1)
+    assert SECOND == driven.core.transactions["w"].producer
+    driven.wait(1)
+    assert ErrorCode.INVALID_PRODUCER_ID_MAPPING is driven.ask(add(SECOND))
+    assert (None, 0) == (driven.durable, len(driven.core.effects.deadlines))
+
+
+def step(driven, draw):
+    known = driven.core.transactions["w"]
+    producer = draw.choice([known.next_producer] * 3 + [known.previous or FIRST])
+    match draw.randrange(12):
+        case 0:
+            driven.send(draw.choice([init(), init(producer), AbortTransaction("w")]))
+        case 1 | 2:
+            driven.send(add(producer, draw.choice([A, B])))
+        case 3 | 4:
+            driven.send(end(producer, commits=draw.random() < 0.7, raises_epoch=draw.random() < 0.5))
+        case 5:
+            driven.wait(draw.choice([1, WAIT_MS, TIMEOUT_MS]))
+        case 6:
+            driven.refuses = draw.random() < 0.3
+        case 7 if draw.random() < 0.3:
+            driven.fail_over()
+        case 8 if driven.unsynced:
+            driven.unsynced[0].failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, driven.now)
+        case 9 if driven.core.decided:
+            assert driven.durable.state is driven.write_markers().state
+        case _:
+            driven.replicate(draw.randint(1, 3))
+
+
+def test_in_any_order_each_call_is_answered_once_no_decision_changes_and_the_transaction_ends():
+    states = Counter()
+    for seed in range(100):
+        draw, driven = random.Random(seed), Driven(Producer(1, LAST_EPOCH - 3))
+        for _ in range(200):
+            step(driven, draw)
+        driven.refuses = False
+        for _ in range(4):
+            driven.wait(TIMEOUT_MS + RETRY_MS)
+            driven.replicate()
+            if driven.core.decided:
+                driven.write_markers()
+        assert (set(), True) == (driven.open_calls, driven.durable.is_idle), seed
+        log = [read_transaction(*record) for record in driven.log]
+        answered = {(one.state, one.producer) for one in driven.answers.values() if isinstance(one, Transaction)}
+        assert answered <= {(one.state, one.producer) for one in log}, seed
+        for before, after in itertools.pairwise(log):
+            assert before.producer <= after.producer, seed
+            assert before.state not in ENDING or (before.state in COMMITTED) == (after.state in COMMITTED), seed
+            assert before.state is not State.ONGOING or before.partitions <= after.partitions, seed
+        states.update(one.state for one in log)
+    assert min(states[one] for one in State if one is not State.DEAD) > 50
+
+
+@given(at=st.integers(0, 120), noise=st.binary(max_size=4))
+def test_a_record_is_read_as_written_and_a_changed_one_raises_nothing_but_decode_errors(at, noise):
+    whole = Transaction(
+        transactional_id="ü/1", producer=SECOND, timeout_ms=5, state=State.PREPARE_COMMIT, partitions=frozenset({A, B}),
+        previous=FIRST, next_producer_id=0, raised_epoch=True, start_ms=1, update_ms=2, receipt=b"r",
+    )  # fmt: skip
+    key, value = transaction_record(whole)
+    assert whole == read_transaction(key, value)
+    with suppress(DecodeError):
+        read_transaction(key, value[:at] + noise + value[at + 2 :])
