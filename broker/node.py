@@ -129,7 +129,7 @@ class Node:
         hosts = self._host_context()
         self.groups = GroupHost(hosts, config.groups)
         self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
-        self.transactions = TransactionHost(hosts, config.transactions, self.calls, self.producer_ids)
+        self.transactions = TransactionHost(self._host_context(), config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
         self._cleaning = self._log_cleaning()
         self._handover = LeadershipHandover(self._reconciler, admin=self.admin)

@@ -43,7 +43,7 @@ _PASSED_ON: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_PR
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShardContext:
-    """Shared by all shards of a broker."""
+    """Shared by a broker's shards of one kind, so that transactions do not wait while groups are loaded."""
 
     clock: Clock
     purgatory: AsyncPurgatory
