@@ -88,6 +88,7 @@ _VERIFY_COLUMNS: Final = (
     Column("RECORDS", "records", spare=2),
     Column("SIZE", lambda row: size(row["size_bytes"]), spare=2),
     Column("END-OFFSET", "log_end_offset", spare=1),
+    Column("OPEN-TRANSACTIONS", lambda row: len(row["open_transactions"]), wide=True),
     Column("VERDICT", "verdict"),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),
 )
@@ -224,6 +225,10 @@ def _verdict(found: VerifiedLog) -> dict[str, Any]:
         "batches": found.batches,
         "records": found.records,
         "log_end_offset": found.log_end_offset,
+        "open_transactions": [
+            {"producer_id": producer_id, "first_offset": offset}
+            for producer_id, offset in found.open_transactions.items()
+        ],
         "verdict": "DAMAGED" if is_damaged else "ok" if not found.findings else "ok, see notes",
         "findings": [finding._asdict() for finding in found.findings],
     }

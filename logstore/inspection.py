@@ -21,11 +21,15 @@ from logstore.files.checkpoints import (
 )
 from logstore.files.partition_folder import read_partition_name
 from logstore.log.recovery import STEM_LENGTH, is_segment_name
+from logstore.producers.transactions import Transactions
+from logstore.segments.aborted_transactions import Abort, AbortIndex, BrokenIndexError
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.gaps import load_gaps, next_intact
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
+from wire.errors import RefusedError
+from wire.markers import read_marker
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,6 +91,8 @@ class VerifiedLog(NamedTuple):
     records: int
     log_end_offset: int
     findings: list[Finding]
+    open_transactions: dict[int, int]
+    """The first offset on disk of each transaction without a marker, by producer id."""
 
 
 class _SegmentFile:
@@ -229,10 +235,11 @@ POINT_NUMBERS: Final = 3
 
 
 def verify_log(storage: Storage, log: InspectedLog) -> VerifiedLog:
-    """Read all segments of a partition and check CRCs, offsets, epochs, indexes and the recovery point."""
+    """Read all segments of a partition and check CRCs, offsets, epochs, markers, indexes and the recovery point."""
     findings: list[Finding] = []
     batches = records = 0
     expected, epoch = -1, -1
+    transactions = _TransactionCheck()
     paths = segment_paths(storage, log.folder)
     for path in paths:
         base_offset = segment_base_offset(path)
@@ -254,14 +261,57 @@ def verify_log(storage: Storage, log: InspectedLog) -> VerifiedLog:
                 findings.append(Finding(Severity.DAMAGE, path, found.position, found.batch.base_offset, message))
             epoch = max(epoch, found.batch.partition_leader_epoch)
             expected = found.batch.next_offset
+            if found.batch.is_transactional:
+                findings += transactions.add(found, found.batch)
         findings += _verify_indexes(storage, path, positions)
+        findings += transactions.verify_index(storage, path)
     end_offset = max(expected, 0)
     if end_offset < log.recovery_point:
         message = (
             f"the log ends at {end_offset}, below its recovery point {log.recovery_point}: synced records are missing"
         )
         findings.append(Finding(Severity.DAMAGE, paths[-1] if paths else log.folder, 0, end_offset, message))
-    return VerifiedLog(log, batches, records, end_offset, findings)
+    return VerifiedLog(log, batches, records, end_offset, findings, transactions.first_offsets)
+
+
+class _TransactionCheck:
+    """Follows the transactions through the batches of a log, and compares their aborts with the indexes."""
+
+    def __init__(self) -> None:
+        self._transactions = Transactions()
+        self._aborts: list[Abort] = []
+
+    @property
+    def first_offsets(self) -> dict[int, int]:
+        return {producer_id: start.offset for producer_id, start in self._transactions.open.items()}
+
+    def add(self, found: InspectedBatch, batch: RecordBatch) -> list[Finding]:
+        try:
+            marker = read_marker(batch)
+        except RefusedError as refused:
+            return [Finding(Severity.DAMAGE, found.path, found.position, batch.base_offset, refused.message)]
+        if not batch.is_control:
+            self._transactions.begin(batch.producer_id, batch.base_offset, now_ms=0)
+        elif marker is not None:
+            if abort := self._transactions.end(batch.producer_id, batch.base_offset, commits=marker.commits):
+                self._aborts.append(abort)
+            self._transactions.settle(batch.next_offset)
+        return []
+
+    def verify_index(self, storage: Storage, path: str) -> list[Finding]:
+        """Check the index of the segment that was added last; a missing or lagging one is no finding."""
+        aborts, self._aborts = self._aborts, []
+        index = AbortIndex(storage, path.removesuffix(LOG_SUFFIX), segment_base_offset(path))
+        try:
+            index.load()
+            indexed = {(one.marker_offset, one.producer_id) for one in index.from_offset(0)}
+        except BrokenIndexError as broken:
+            return [Finding(Severity.NOTE, index.path, 0, -1, f"{broken}: the node rebuilds the index before its use")]
+        for offset, producer_id, *_ in aborts:
+            if offset < index.end_offset and (offset, producer_id) not in indexed:
+                message = f"the index lacks an abort of producer {producer_id}: delete the file and restart the node"
+                return [Finding(Severity.NOTE, index.path, 0, offset, message)]
+        return []
 
 
 def _classify(log: InspectedLog, found: InspectedBatch, offset: int, *, is_last: bool, storage: Storage) -> Finding:

@@ -13,6 +13,7 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import json_text
 from logstore.inspection import InspectedBatch
 from wire.errors import RefusedError
+from wire.markers import read_marker
 from wire.record_batch import Record, RecordBatch
 
 
@@ -49,7 +50,7 @@ def _dump_text(batches: Iterable[InspectedBatch], from_offset: int, limit: int |
         click.echo(_label_text(_batch_facts(found, found.batch)))
         if with_records:
             for record in _records(found.batch, from_offset):
-                line = record if isinstance(record, str) else _record_line(record)
+                line = record if isinstance(record, str) else _record_line(record, _marker_facts(found.batch))
                 click.echo(shown(line), color=True)  # else click takes out what it holds for colours
 
 
@@ -89,7 +90,18 @@ def _records(batch: RecordBatch, from_offset: int) -> Iterator[Record | str]:
         yield f"| records can't be read: {refused.message}"
 
 
-def _record_line(record: Record) -> str:
+def _marker_facts(batch: RecordBatch) -> dict[str, Any]:
+    """What a marker says; empty for other batches, and for a malformed one, whose bytes are printed instead."""
+    try:
+        marker = read_marker(batch)
+    except RefusedError:
+        return {}
+    if marker is None:
+        return {}
+    return {"endTxnMarker": "COMMIT" if marker.commits else "ABORT", "coordinatorEpoch": marker.coordinator_epoch}
+
+
+def _record_line(record: Record, marker_facts: dict[str, Any]) -> str:
     facts = {
         "offset": record.offset,
         "CreateTime": record.timestamp_ms,
@@ -97,7 +109,9 @@ def _record_line(record: Record) -> str:
         "valueSize": -1 if record.value is None else len(record.value),
         "headerKeys": f"[{','.join(name for name, _ in record.headers)}]",
     }
-    line = f"| {_label_text(facts)}"
+    line = f"| {_label_text(facts | marker_facts)}"
+    if marker_facts:
+        return line
     line += "" if record.key is None else f" key: {_content_text(record.key)}"
     return line + ("" if record.value is None else f" payload: {_content_text(record.value)}")
 
@@ -110,7 +124,7 @@ def _document(found: InspectedBatch, from_offset: int, *, with_records: bool) ->
     document: dict[str, Any] = {"path": found.path, "position": found.position, "size": found.size_bytes}
     if found.batch is None:
         return {**document, "reason": found.reason}
-    document |= _batch_facts(found, found.batch)
+    document |= _batch_facts(found, found.batch) | _marker_facts(found.batch)
     if with_records:
         document["records"] = [
             {"error": record} if isinstance(record, str) else _record_document(record)

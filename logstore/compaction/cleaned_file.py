@@ -16,6 +16,7 @@ from logstore.segments.time_index import TimeIndex
 from logstore.storage import write_fully
 
 if TYPE_CHECKING:
+    from logstore.segments.aborted_transactions import Abort
     from logstore.segments.segment import Segment
     from logstore.storage import Bytes, Storage
 
@@ -27,6 +28,8 @@ class CleanedSegment(NamedTuple):
 
     replaced: tuple[Segment, ...]
     size_bytes: int
+    aborts: tuple[Abort, ...]
+    """For its index of aborted transactions."""
 
     @property
     def base_offset(self) -> int:

@@ -1,6 +1,6 @@
 """Compaction on the owner's thread: select what can be cleaned, and replace segments by cleaned ones.
 
-The cleaner leaves alone the active segment, everything above the high watermark or younger than
+The cleaner leaves alone the active segment, everything from the last stable offset on (T1) or younger than
 `min.compaction.lag.ms`, segments where recovery may start, and logs that are damaged (S18) or could not be read. A
 cleaning runs in another thread (`Cleaning`), so its segments are replaced only if they are still in the log. Source:
 Kafka's LogCleanerManager, KIP-354 for the maximum lag.
@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.compaction.cleaning import CleaningPlan, SegmentFile
+from logstore.log.aborts import find_aborts
 from logstore.log.damage import add_gaps, mark_damaged
 from logstore.log.record_age import newest_record_ms
 from logstore.log_config import FOREVER_MS
@@ -81,13 +82,18 @@ def find_cleanable(
 
 
 def _cleanable_segments(log: PartitionLog, segments: list[Segment], now_ms: int, restart_at: int) -> int:
-    lag_ms = log.config.min_compaction_lag_ms
+    lag_ms, end_offset = log.config.min_compaction_lag_ms, _cleanable_end_offset(log)
     for index, segment in enumerate(segments[:-1]):
-        if segment.next_offset > log.high_watermark or segment.base_offset >= restart_at:
+        if segment.next_offset > end_offset or segment.base_offset >= restart_at:
             return index
         if lag_ms and now_ms - newest_record_ms(segment, log.config, now_ms) < lag_ms:
             return index
     return max(0, len(segments) - 1)
+
+
+def _cleanable_end_offset(log: PartitionLog) -> int:
+    """A record beyond this offset may still be truncated or aborted, so it must not supersede another one."""
+    return log.last_stable_offset
 
 
 def _exceeds_lag(log: PartitionLog, dirty: list[Segment], now_ms: int) -> bool:
@@ -98,7 +104,8 @@ def _exceeds_lag(log: PartitionLog, dirty: list[Segment], now_ms: int) -> bool:
 def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -> CleaningPlan:
     """Plan a cleaning; raises KAFKA_STORAGE_ERROR if the disk cannot read the producers.
 
-    `drops_tombstones`: every replica has all records below the high watermark, so none can restore a deleted key.
+    `drops_tombstones`: every replica has all records below the high watermark, so none can restore a deleted key,
+    and none has records of a transaction without its marker.
     """
     log = found.log
     segments = tuple(log.segments)[: found.segments]
@@ -114,6 +121,7 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         now_ms=now_ms,
         drops_tombstones=drops_tombstones,
         producer_batch_ends=_producer_batch_ends(log),
+        aborts=tuple(find_aborts(log, segments[0].base_offset, segments[-1].next_offset)),
         reserved_bytes=log.disk.reserved_bytes,
         generation=log.generation,
     )
@@ -123,7 +131,8 @@ def _producer_batch_ends(log: PartitionLog) -> frozenset[int]:
     if log.producers.is_unused:
         return NO_BATCHES
     entries = log.producers.state(log.segments).entries.values()
-    return frozenset(batch.last_offset for entry in entries for batch in entry.batches)
+    markers = frozenset(entry.coordinated.marker_offset for entry in entries)
+    return markers.union(batch.last_offset for entry in entries for batch in entry.batches)
 
 
 def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:
@@ -167,6 +176,10 @@ def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
     )
     log.segments.replace(cleaned.replaced, cleaned_segment)
     log.positions = None
+    cleaned_segment.aborts.complete(cleaned.aborts)
+    if log.producers.has_transactions:
+        cleaned_segment.aborts.flush(cleaned.next_offset, stable_offset=cleaned.replaced[-1].aborts.stable_offset)
+        log.sync_later(paths=[cleaned_segment.aborts.path], directories=[])
 
 
 def complete(log: PartitionLog, cleaning: Cleaning) -> None:

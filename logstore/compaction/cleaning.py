@@ -12,6 +12,8 @@ stays as it is. Invariants:
   `delete.retention.ms` after that. Until then consumers that read from the beginning see the deletion.
 - The last five batches of a producer stay, empty if necessary, since retries are recognized from the log alone (S13).
   So does the last batch of the cleaned part, so that the log's end does not change.
+- Records of aborted transactions supersede nothing, and are removed (T1). A marker stays as long as a batch of its
+  transaction does, and is then removed as a tombstone is. The last marker of a producer stays, since it fences (T4).
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.compaction.cleaned_file import CleanedFile, CleanedSegment
 from logstore.compaction.offset_map import OffsetMap
+from logstore.compaction.transaction_walk import TransactionData, TransactionWalk
 from logstore.files.disk import storage_refusal
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, scan_batches
 from logstore.segments.gaps import Gap, next_intact
@@ -39,6 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
     from logstore.log_config import LogConfig
+    from logstore.segments.aborted_transactions import Abort
     from logstore.segments.segment import Segment
     from logstore.storage import Bytes, Storage
 
@@ -71,6 +75,8 @@ class CleaningPlan(NamedTuple):
     drops_tombstones: bool
     producer_batch_ends: frozenset[int]
     """Last offsets of the batches that the producer state needs."""
+    aborts: tuple[Abort, ...]
+    """The aborted transactions that overlap the segments; all others there are committed."""
     reserved_bytes: int
     generation: int
 
@@ -120,10 +126,11 @@ class Cleaning:
         self.end_offset = plan.first_dirty_offset
         """The log is clean up to there after the last step."""
         self.first_horizon_ms: int | None = None
-        """When the first remaining tombstone can be removed."""
+        """When the first remaining tombstone or marker can be removed."""
         self._storage = storage
         self._rest = rest
         self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=plan.end_offset - plan.first_dirty_offset)
+        self._transactions = TransactionWalk(plan.aborts)
         self._file: CleanedFile | None = None
         self._unrested_bytes = self._step_bytes = 0
         self._steps = self._run()
@@ -204,11 +211,13 @@ class Cleaning:
     def _fill_map(self) -> Iterator[StepProgress]:
         """Fill the map; `end_offset` becomes the first offset that did not fit, or the plan's end."""
         plan = self.plan
+        transactions = TransactionWalk(plan.aborts)
         for index, file in enumerate(plan.files):
             if file.next_offset <= plan.first_dirty_offset:
                 continue
             for batch in self._batches(index):
-                if batch.next_offset > plan.first_dirty_offset and not self._add_keys(batch):
+                has_keys = not batch.is_control and transactions.abort_of(batch) is None
+                if has_keys and batch.next_offset > plan.first_dirty_offset and not self._add_keys(batch):
                     return
                 if self._step_bytes >= STEP_BYTES:
                     yield self._end_step()
@@ -249,14 +258,22 @@ class Cleaning:
                 if self._step_bytes >= STEP_BYTES:
                     yield self._end_step()
         if dropped is not None and not cleaned_file.size_bytes:
-            self._append(cleaned_file, dropped, empty_batch(dropped))  # a segment has a batch, and so a timestamp
+            self._append(cleaned_file, dropped, self._placeholder(dropped))
+        aborts = self._transactions.take_index_entries()
         if is_changed and cleaned_file.size_bytes < OFFSET_SPAN:
             cleaned_file.finish(modified_ms=self._modified_ms(files))
             self._file = None
-            yield CleanedSegment(plan.segments[first : first + count], cleaned_file.size_bytes)
+            yield CleanedSegment(plan.segments[first : first + count], cleaned_file.size_bytes, aborts)
         else:
             cleaned_file.discard()
             self._file = None
+
+    def _placeholder(self, last: RecordBatch) -> Bytes:
+        """What stays of the last batch of a segment that would be empty: a segment has a batch, and so a timestamp."""
+        if last.is_control:
+            return last.source
+        self._transactions.on_data(last, is_kept=True)
+        return empty_batch(last)
 
     def _modified_ms(self, files: tuple[SegmentFile, ...]) -> int:
         """The latest modification time of the copied files, which the copy gets (`logstore/log/record_age.py`)."""
@@ -278,16 +295,37 @@ class Cleaning:
 
     def _filtered(self, batch: RecordBatch) -> Bytes | None:
         """The batch without superseded records: its own `source` if all records stay, None if the batch can go."""
+        if batch.is_control:
+            return self._filtered_marker(batch)
+        kept = self._filtered_data(batch)
+        self._transactions.on_data(batch, is_kept=kept is not None)
+        return kept
+
+    def _filtered_marker(self, batch: RecordBatch) -> Bytes | None:
+        found = self._transactions.on_marker(batch)
+        if batch.base_offset >= self.end_offset or found is TransactionData.KEPT:
+            return batch.source
+        if found is TransactionData.ABSENT and self._drops_tombstones(batch):
+            return batch.source if self._must_stay(batch) else None
+        data = uncompressed_records(batch)
+        spans = record_spans(batch, data)
+        horizon_ms = self._horizon(batch, spans, begins_again=found is TransactionData.REMOVED)
+        return batch.source if horizon_ms is None else filtered_batch(batch, data, spans, horizon_ms=horizon_ms)
+
+    def _must_stay(self, batch: RecordBatch) -> bool:
+        return batch.last_offset in self.plan.producer_batch_ends or batch.next_offset == self.plan.end_offset
+
+    def _filtered_data(self, batch: RecordBatch) -> Bytes | None:
         if batch.base_offset >= self.end_offset:
             return batch.source
         data = uncompressed_records(batch)
         spans = record_spans(batch, data)
         drops_tombstones = self._drops_tombstones(batch)
-        kept = [span for span in spans if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
+        committed = spans if self._transactions.abort_of(batch) is None else []
+        kept = [span for span in committed if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
         self.totals.removed_records += len(spans) - len(kept)
         if not kept:
-            must_stay = batch.last_offset in self.plan.producer_batch_ends or batch.next_offset == self.plan.end_offset
-            if not must_stay:
+            if not self._must_stay(batch):
                 return None
             return empty_batch(batch) if spans else batch.source
         horizon_ms = self._horizon(batch, kept)
@@ -318,16 +356,17 @@ class Cleaning:
             and batch.last_offset < self.plan.first_dirty_offset
         )
 
-    def _horizon(self, batch: RecordBatch, kept: list[RecordSpan]) -> int | None:
-        """The delete horizon to write into a batch with tombstones; None if it has one already, or none is needed.
+    def _horizon(self, batch: RecordBatch, kept: list[RecordSpan], *, begins_again: bool = False) -> int | None:
+        """The delete horizon to write into a marker or a batch with tombstones; None if it has one, or needs none.
 
         A horizon set by the leader is replaced, since this log may have held older records of the key until now.
+        `begins_again`: the same for a marker whose transaction had batches until now.
         """
-        if batch.last_offset >= self.end_offset or not any(span.is_tombstone for span in kept):
+        if batch.last_offset >= self.end_offset or not any(span.is_tombstone or batch.is_control for span in kept):
             return None
         known_ms = delete_horizon_ms(batch)
         wanted_ms = min(self.plan.now_ms + self.plan.config.delete_retention_ms, HORIZON_MAX_MS)
-        is_clean = batch.last_offset < self.plan.first_dirty_offset
+        is_clean = batch.last_offset < self.plan.first_dirty_offset and not begins_again
         horizon_ms = None if known_ms is not None and (is_clean or known_ms >= wanted_ms) else wanted_ms
         if horizon_ms is not None:
             base_ms = batch.base_timestamp - horizon_ms

@@ -45,8 +45,9 @@ def recover_indexes(log: LogState) -> None:
     """Complete all indexes at a start, so that no reader waits for it; a lookup repeats what fails here."""
     with contextlib.suppress(RefusedError, OSError):
         transactions = known_transactions(log)
-        if transactions is not None and transactions.first_abort_offset >= 0:
-            for segment in log.segments.from_offset(transactions.first_abort_offset):
+        if transactions is not None:
+            first = transactions.first_abort_offset
+            for segment in log.segments.from_offset(first if first >= 0 else log.log_end_offset):
                 _complete(log, segment, transactions)
 
 

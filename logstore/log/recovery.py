@@ -18,6 +18,7 @@ from logstore.log.leader_epochs import EpochScan, LeaderEpochs, known_leader_epo
 from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_snapshots import snapshot_offsets
 from logstore.producers.replay import BrokenHeadersError
+from logstore.segments.aborted_transactions import TXNINDEX_SUFFIX
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, find_intact_batch
 from logstore.segments.gaps import FILE_NAME as DAMAGE_FILE
 from logstore.segments.gaps import Gap, load_gaps, next_intact, save_gaps
@@ -81,6 +82,7 @@ class Recovery:
             names = self._disk.storage.list_directory(self._folder)
         self._disk.unlink_later([f"{self._folder}/{name}" for name in names if _is_leftover(name)])
         self.segments = self._open_segments(names)
+        self._remove_lone_indexes(names)
         if DAMAGE_FILE in names:
             add_gaps(self.segments, load_gaps(self._disk.storage, self._folder))
         self.producers = self._producers(names)
@@ -89,9 +91,15 @@ class Recovery:
         elif not self._ends_at_recovery_point():
             self._scan()
         gaps = self._gaps()
-        self.producers.end_scan(self.log_end_offset, has_holes=bool(gaps) or self._may_have_holes)
+        self.producers.end_scan(self.log_end_offset, has_gaps=bool(gaps), may_have_holes=self._may_have_holes)
         if gaps:
             self.damaged_from = min(gap.offset for gap in gaps)
+
+    def _remove_lone_indexes(self, names: Iterable[str]) -> None:
+        """Delete the index of aborts of a lost segment, which a new segment of its name would take for its own."""
+        found = {f"{self._folder}/{name}" for name in names if name.endswith(TXNINDEX_SUFFIX)}
+        for path in sorted(found.difference(segment.aborts.path for segment in self.segments)):
+            self._disk.storage.unlink(path)
 
     def _producers(self, names: Iterable[str]) -> LogProducers:
         end_offset = self._producers_end_offset

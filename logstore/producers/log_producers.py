@@ -156,7 +156,8 @@ class LogProducers:
                 abort = note_batch(state, batch, base_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
                 if abort is not None:
                     self._index(segments[-1], abort)
-                self._unsaved_batches += 1
+                # A start loads the state of a log with transactions, and reads the headers in between too.
+                self._unsaved_batches += 1 + (base_offset - self.end_offset if batch.is_transactional else 0)
                 self.end_offset = last_offset + 1
         if state.transactions is not None:
             self.has_transactions = True
@@ -165,7 +166,7 @@ class LogProducers:
     def _index(self, active: Segment, abort: Abort) -> None:
         transactions = self.transactions
         if transactions is not None and transactions.first_abort_offset == abort.marker_offset:
-            active.aborts.complete()
+            active.aborts.complete()  # it lacks nothing, although no start has loaded it
         active.aborts.add(abort)
 
     def expire(self, before_ms: int) -> None:
@@ -204,14 +205,16 @@ class LogProducers:
         note_batch(self._state, batch, batch.base_offset, batch.max_timestamp, now_ms=self._disk.uptime_ms)
         self._unsaved_batches += 1
 
-    def end_scan(self, log_end_offset: int, *, has_holes: bool) -> None:
-        """Delete snapshots beyond the log's end, durably. `has_holes`: the scan may have passed missing offsets."""
-        if has_holes and self.has_transactions:  # a marker may be missing, which only a `Replay` allows for
-            self.end_offset, self._state = log_end_offset, None
+    def end_scan(self, log_end_offset: int, *, has_gaps: bool, may_have_holes: bool) -> None:
+        """Delete snapshots beyond the log's end, durably."""
+        if self.has_transactions and (has_gaps or may_have_holes):
+            self._state = None  # a marker may be missing, which only a `Replay` allows for
+            if has_gaps:
+                self.end_offset = log_end_offset
         if self._snapshots and self._snapshots[-1] > log_end_offset:
             remove_snapshots_beyond(self._disk.storage, self._folder, log_end_offset)
             self._snapshots = tuple(known for known in self._snapshots if known <= log_end_offset)
-            self.truncate_to(log_end_offset)
+        self.truncate_to(log_end_offset)  # the checkpointed end may be of batches that a power cut took
 
     # ---- cutting
 

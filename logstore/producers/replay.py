@@ -71,7 +71,7 @@ class Replay:
     def run(self, end_offset: int, end_position: int | None) -> None:
         """Read up to `end_offset`, in the last segment up to `end_position`. Raises OSError, BrokenHeadersError."""
         state, due_offset = self.state, self.start_offset
-        if due_offset < end_offset:
+        if due_offset < end_offset or end_position is None:  # else recovery has not reached the snapshot yet
             self._forget_removed_transactions(end_position)
         before: dict[int, tuple[Segment, BatchHead]] = {}
         for segment, head in _heads(self._segments, due_offset, end_offset, end_position):
