@@ -32,7 +32,9 @@ from wire.schema import NO_UUID
 
 HTTP_APIS: Final = {QuotaKey.PRODUCER_BYTE_RATE: ApiKey.PRODUCE, QuotaKey.CONSUMER_BYTE_RATE: ApiKey.FETCH}
 """The HTTP routes that do the same, by the quota that they use."""
-ERROR_OF_WHOLE: Final = frozenset({ApiKey.API_VERSIONS, ApiKey.DESCRIBE_CLUSTER, ApiKey.LIST_GROUPS})
+ERROR_OF_WHOLE: Final = frozenset(
+    {ApiKey.API_VERSIONS, ApiKey.DESCRIBE_CLUSTER, ApiKey.LIST_GROUPS, ApiKey.LIST_TRANSACTIONS}
+)
 """Their answers name nothing that the error could be about."""
 
 

@@ -66,9 +66,19 @@ from api.kafka.rights import (
     offset_fetch_needs,
     record_needs,
     topic_needs,
+    transaction_needs,
 )
 from api.kafka.rights.guard import guarded
 from api.kafka.rights.needs import Needs, cluster, group, nothing
+from api.kafka.transactions import (
+    add_offsets_to_txn,
+    add_partitions_to_txn,
+    describe_transactions,
+    end_txn,
+    list_transactions,
+    txn_offset_commit,
+    write_txn_markers,
+)
 from metadata.access.acls import Operation
 from wire.messages import API, ApiKey
 
@@ -108,7 +118,37 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
     ),
     ApiKey.LIST_GROUPS: _Api(list_groups.handle, group_needs.list_groups, Access.READS, request_scope.all_groups),
     ApiKey.API_VERSIONS: _Api(api_versions.handle, nothing),
-    ApiKey.INIT_PRODUCER_ID: _Api(init_producer_id.handle, record_needs.init_producer_id),
+    ApiKey.INIT_PRODUCER_ID: _Api(
+        init_producer_id.handle, record_needs.init_producer_id, Access.CHANGES, request_scope.one_transaction
+    ),
+    ApiKey.ADD_PARTITIONS_TO_TXN: _Api(
+        add_partitions_to_txn.handle,
+        transaction_needs.add_partitions_to_txn,
+        Access.CHANGES,
+        request_scope.extended_transactions,
+    ),
+    ApiKey.ADD_OFFSETS_TO_TXN: _Api(
+        add_offsets_to_txn.handle, transaction_needs.add_offsets_to_txn, Access.CHANGES, request_scope.one_transaction
+    ),
+    ApiKey.END_TXN: _Api(end_txn.handle, transaction_needs.end_txn, Access.CHANGES, request_scope.one_transaction),
+    ApiKey.WRITE_TXN_MARKERS: _Api(
+        write_txn_markers.handle, transaction_needs.write_txn_markers, Access.CHANGES, request_scope.marked_partitions
+    ),
+    ApiKey.TXN_OFFSET_COMMIT: _Api(
+        txn_offset_commit.handle,
+        transaction_needs.txn_offset_commit,
+        Access.CHANGES,
+        request_scope.group_in_transaction,
+    ),
+    ApiKey.DESCRIBE_TRANSACTIONS: _Api(
+        describe_transactions.handle,
+        transaction_needs.describe_transactions,
+        Access.READS,
+        request_scope.described_transactions,
+    ),
+    ApiKey.LIST_TRANSACTIONS: _Api(
+        list_transactions.handle, transaction_needs.list_transactions, Access.READS, request_scope.all_transactions
+    ),
     ApiKey.OFFSET_FOR_LEADER_EPOCH: _Api(offset_for_leader_epoch.handle, record_needs.offset_for_leader_epoch),
     ApiKey.DELETE_GROUPS: _Api(
         delete_groups.handle, group_needs.delete_groups, Access.CHANGES, request_scope.deleted_groups

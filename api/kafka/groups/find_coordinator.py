@@ -1,17 +1,21 @@
-"""FindCoordinator 0-6: the broker that coordinates a group.
+"""FindCoordinator 0-6: the broker that coordinates a group or a transactional id.
 
 1: kinds of keys, throttle time. 3: flexible. 4: many keys at once (KIP-699). 5: a new error for transactions. 6: share
 groups (KIP-932).
 
-Transactions get an error that is fatal to clients; share groups are not supported either. The first request creates the
-offsets topic; while it needs more brokers than there are, the answer is COORDINATOR_NOT_AVAILABLE, and clients retry.
+The first request of a kind creates its topic; while that needs more brokers than there are, the answer is
+COORDINATOR_NOT_AVAILABLE, and clients retry. Before metadata version 3, transactions get an error that is fatal to
+clients. Share groups are not supported.
 """
 
 import asyncio
 from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
+from broker.groups.host import GroupHost
+from broker.transactions.host import TransactionHost
 from metadata.image import Endpoint
+from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.find_coordinator import (
     GROUP,
@@ -25,28 +29,36 @@ from wire.messages.headers import RequestHeader
 MANY_SINCE: Final = 4
 NO_BROKER: Final = -1
 
+Host = GroupHost | TransactionHost
+
 
 def handle(
     caller: Caller, header: RequestHeader, request: FindCoordinatorRequest
 ) -> FindCoordinatorResponse | asyncio.Future[FindCoordinatorResponse]:
-    if request.key_type == GROUP and not caller.listener.context.node.groups.has_topic:
-        return asyncio.ensure_future(_create_topic(caller, header.api_version, request))
-    return _answer(caller, header.api_version, request, None)
-
-
-async def _create_topic(caller: Caller, version: int, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
     try:
-        await caller.listener.context.node.groups.make_topic()
+        host = _host(caller, request.key_type)
+    except RefusedError as refused:
+        return _answer(caller, header.api_version, request, refused)
+    if not host.has_topic:
+        return asyncio.ensure_future(_create_topic(caller, header.api_version, request, host))
+    return _answer(caller, header.api_version, request, host)
+
+
+async def _create_topic(
+    caller: Caller, version: int, request: FindCoordinatorRequest, host: Host
+) -> FindCoordinatorResponse:
+    try:
+        await host.make_topic()
     except RefusedError as refused:
         return _answer(caller, version, request, refused)
-    return _answer(caller, version, request, None)
+    return _answer(caller, version, request, host)
 
 
 def _answer(
-    caller: Caller, version: int, request: FindCoordinatorRequest, refused: RefusedError | None
+    caller: Caller, version: int, request: FindCoordinatorRequest, host: Host | RefusedError
 ) -> FindCoordinatorResponse:
     keys = request.coordinator_keys if version >= MANY_SINCE else [request.key]
-    found = [_refusal(key, refused) if refused else _find(caller, request.key_type, key) for key in keys]
+    found = [_refusal(key, host) if isinstance(host, RefusedError) else _find(caller, host, key) for key in keys]
     if version >= MANY_SINCE:
         return FindCoordinatorResponse(coordinators=found)
     (one,) = found
@@ -55,27 +67,31 @@ def _answer(
     )
 
 
-def _find(caller: Caller, key_type: int, key: str) -> Coordinator:
+def _find(caller: Caller, host: Host, key: str) -> Coordinator:
     try:
-        _check_kind(caller, key_type)
-        endpoint, broker_id = _coordinator(caller, key)
+        endpoint, broker_id = _coordinator(caller, host, key)
     except RefusedError as refused:
         return _refusal(key, refused)
     return Coordinator(key, broker_id, endpoint.host, endpoint.port, 0, None)
 
 
-def _check_kind(caller: Caller, key_type: int) -> None:
-    if key_type == TRANSACTION:
-        # librdkafka retries all errors except those of authorization until its timeout; others get the precise code.
-        is_fatal = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        code = is_fatal if is_librdkafka(caller) else ErrorCode.UNSUPPORTED_VERSION
-        raise RefusedError(code, "transactions are not served: produce without a transactional.id")
-    if key_type != GROUP:
+def _host(caller: Caller, key_type: int) -> Host:
+    node = caller.listener.context.node
+    if key_type == GROUP:
+        return node.groups
+    if key_type != TRANSACTION:
         raise RefusedError(ErrorCode.INVALID_REQUEST, f"coordinators of kind {key_type} are not served")
+    try:
+        check_transactions(node.image)
+    except RefusedError as refused:
+        if is_librdkafka(caller):  # it retries all errors except those of authorization until its timeout
+            raise RefusedError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, refused.message) from None
+        raise
+    return node.transactions
 
 
-def _coordinator(caller: Caller, group_id: str) -> tuple[Endpoint, int]:
-    broker = caller.listener.context.node.groups.coordinator_of(group_id)
+def _coordinator(caller: Caller, host: Host, key: str) -> tuple[Endpoint, int]:
+    broker = host.coordinator_of(key)
     endpoint = caller.listener.endpoint(broker)
     if endpoint is None:
         raise RefusedError(

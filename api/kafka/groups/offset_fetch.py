@@ -1,17 +1,17 @@
 """OffsetFetch 1-10: the committed offsets of groups; -1 for a partition without one.
 
 2: null topics select all of the group's; an error of the whole request. 3: throttle time. 5: leader epochs. 6:
-flexible. 7: only stable offsets, which all are without transactions. 8: many groups (KIP-709). 9: the member, which
-matters only to the new consumer groups (KIP-848). 10: topic ids (KIP-516); deleted topics are left out when all are
-selected.
+flexible. 7: on request UNSTABLE_OFFSET_COMMIT while a transaction has an offset for the partition (KIP-447). 8: many
+groups (KIP-709). 9: the member, which matters only to the new consumer groups (KIP-848). 10: topic ids (KIP-516);
+deleted topics are left out when all are selected.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from api.kafka.context import Caller
-from broker.groups.offsets import NO_OFFSET, CommittedOffset, GroupOffsets
+from broker.groups.offsets import NO_OFFSET, CommittedOffset, GroupOffsets, TopicPartition
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -42,13 +42,13 @@ class _TopicQuery(NamedTuple):
 
 
 def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -> OffsetFetchResponse:
-    version = header.api_version
+    version, stable = header.api_version, request.require_stable
     if version >= MANY_SINCE:
-        return OffsetFetchResponse(groups=[_group(caller, version, group) for group in request.groups])
+        return OffsetFetchResponse(groups=[_group(caller, version, group, stable=stable) for group in request.groups])
     topics = None
     if request.topics is not None:
         topics = [OffsetFetchRequestTopics(one.name, NO_UUID, one.partition_indexes) for one in request.topics]
-    found = _group(caller, version, OffsetFetchRequestGroup(request.group_id, topics=topics))
+    found = _group(caller, version, OffsetFetchRequestGroup(request.group_id, topics=topics), stable=stable)
     if found.error_code and version < ERROR_SINCE:
         return OffsetFetchResponse(topics=[_refused_topic(one, found.error_code) for one in topics or ()])
     return OffsetFetchResponse(
@@ -57,7 +57,11 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -
                 topic.name,
                 [
                     OffsetFetchResponsePartition(
-                        one.partition_index, one.committed_offset, one.committed_leader_epoch, one.metadata
+                        one.partition_index,
+                        one.committed_offset,
+                        one.committed_leader_epoch,
+                        one.metadata,
+                        one.error_code,
                     )
                     for one in topic.partitions
                 ],
@@ -73,14 +77,16 @@ def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchRes
     return OffsetFetchResponseTopic(query.name, partitions)
 
 
-def _group(caller: Caller, version: int, query: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
+def _group(caller: Caller, version: int, query: OffsetFetchRequestGroup, *, stable: bool) -> OffsetFetchResponseGroup:
     node = caller.listener.context.node
     try:
-        offsets = node.groups.offsets_of(query.group_id)
+        core = node.groups.shard(query.group_id).core
     except RefusedError as refused:
         return OffsetFetchResponseGroup(query.group_id, error_code=refused.code)
+    offsets = core.offsets_of(query.group_id)
+    unstable = core.unstable_partitions(query.group_id) if stable else ()
     topics = [
-        OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, topic))
+        OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic))
         for topic in _topic_queries(node.image, version, offsets, query.topics)
     ]
     return OffsetFetchResponseGroup(query.group_id, topics)
@@ -103,10 +109,14 @@ def _topic_queries(
             yield _TopicQuery("", one.topic_id, one.partition_indexes, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
-def _partitions(offsets: GroupOffsets, query: _TopicQuery) -> list[OffsetFetchResponsePartitions]:
+def _partitions(
+    offsets: GroupOffsets, unstable: Collection[TopicPartition], query: _TopicQuery
+) -> list[OffsetFetchResponsePartitions]:
     committed: Mapping[int, CommittedOffset] = {} if query.error else offsets.by_topic.get(query.name, {})
     found = ((index, committed.get(index, NOTHING)) for index in query.partitions)
     return [
-        OffsetFetchResponsePartitions(index, one.offset, one.leader_epoch, one.metadata, query.error)
+        OffsetFetchResponsePartitions(index, NO_OFFSET, error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT)
+        if (query.name, index) in unstable
+        else OffsetFetchResponsePartitions(index, one.offset, one.leader_epoch, one.metadata, query.error)
         for index, one in found
     ]

@@ -1,4 +1,4 @@
-"""The state that a request reads or changes: records of partitions, offsets of groups, or metadata of topics.
+"""The state that a request reads or changes: records of partitions, offsets of groups, transactions, or metadata.
 
 `registry` assigns one of these functions to each API, and `request_order` compares their results for the requests of
 one connection. Topics are identified by name, since some requests use names and others ids; unknown ones have no state.
@@ -10,6 +10,8 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
+from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from wire.messages.alter_configs import AlterConfigsRequest
 from wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 from wire.messages.config_resources import TOPIC
@@ -23,9 +25,12 @@ from wire.messages.describe_groups import DescribeGroupsRequest
 from wire.messages.describe_log_dirs import DescribeLogDirsRequest
 from wire.messages.describe_producers import DescribeProducersRequest
 from wire.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
+from wire.messages.describe_transactions import DescribeTransactionsRequest
 from wire.messages.elect_leaders import ElectLeadersRequest
+from wire.messages.end_txn import EndTxnRequest
 from wire.messages.fetch import FetchRequest
 from wire.messages.incremental_alter_configs import IncrementalAlterConfigsRequest
+from wire.messages.init_producer_id import InitProducerIdRequest
 from wire.messages.list_offsets import ListOffsetsRequest
 from wire.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
 from wire.messages.metadata import MetadataRequest
@@ -33,6 +38,8 @@ from wire.messages.offset_commit import OffsetCommitRequest
 from wire.messages.offset_delete import OffsetDeleteRequest
 from wire.messages.offset_fetch import OffsetFetchRequest
 from wire.messages.produce import ProduceRequest
+from wire.messages.txn_offset_commit import TxnOffsetCommitRequest
+from wire.messages.write_txn_markers import WriteTxnMarkersRequest
 
 
 class State(Enum):
@@ -42,6 +49,8 @@ class State(Enum):
     """By topic and partition."""
     GROUPS = auto()
     """By group id."""
+    TRANSACTIONS = auto()
+    """By transactional id."""
     TOPICS = auto()
     """By topic name; brokers and defaults affect all topics."""
     ACCESS = auto()
@@ -53,11 +62,18 @@ class Scope(NamedTuple):
 
     state: State
     names: frozenset[object] | None
+    transactional_id: str | None = None
+    """Of a write of records or offsets, which also uses the state of its transaction."""
 
     def overlaps(self, other: "Scope") -> bool:
         if self.state is not other.state:
-            return False
+            return self.has_transaction(other.transactional_id) or other.has_transaction(self.transactional_id)
         return self.names is None or other.names is None or not self.names.isdisjoint(other.names)
+
+    def has_transaction(self, transactional_id: str | None) -> bool:
+        if transactional_id is None or self.state is not State.TRANSACTIONS:
+            return False
+        return self.names is None or transactional_id in self.names
 
 
 ALL_TOPICS: Final = Scope(State.TOPICS, None)
@@ -75,7 +91,7 @@ def produced_partitions(caller: Caller, request: ProduceRequest) -> Scope:
         name = topic.name if known is None else known.name
         for data in topic.partition_data:
             names.add((name, data.index))
-    return Scope(State.RECORDS, frozenset(names))
+    return Scope(State.RECORDS, frozenset(names), request.transactional_id)
 
 
 def fetched_partitions(caller: Caller, request: FetchRequest) -> Scope:
@@ -123,6 +139,36 @@ def described_groups(_: Caller, request: DescribeGroupsRequest) -> Scope:
 
 def all_groups(*_: object) -> Scope:
     return ALL_GROUPS
+
+
+# -- transactions ----------------------------------------------------------------------------------------------------
+
+
+def one_transaction(_: Caller, request: InitProducerIdRequest | AddOffsetsToTxnRequest | EndTxnRequest) -> Scope:
+    """Return none for a producer that is only idempotent."""
+    return Scope(State.TRANSACTIONS, frozenset((request.transactional_id,) if request.transactional_id else ()))
+
+
+def extended_transactions(_: Caller, request: AddPartitionsToTxnRequest) -> Scope:
+    names = (request.v3_and_below_transactional_id, *(one.transactional_id for one in request.transactions))
+    return Scope(State.TRANSACTIONS, frozenset(filter(None, names)))
+
+
+def described_transactions(_: Caller, request: DescribeTransactionsRequest) -> Scope:
+    return Scope(State.TRANSACTIONS, frozenset(request.transactional_ids))
+
+
+def all_transactions(*_: object) -> Scope:
+    return Scope(State.TRANSACTIONS, None)
+
+
+def group_in_transaction(_: Caller, request: TxnOffsetCommitRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset((request.group_id,)), request.transactional_id)
+
+
+def marked_partitions(_: Caller, request: WriteTxnMarkersRequest) -> Scope:
+    topics = (topic for marker in request.markers for topic in marker.topics)
+    return Scope(State.RECORDS, frozenset((topic.name, index) for topic in topics for index in topic.partition_indexes))
 
 
 # -- topics ----------------------------------------------------------------------------------------------------------

@@ -1,36 +1,46 @@
-"""InitProducerId 0-5: allocate the id of an idempotent producer (KIP-98).
+"""InitProducerId 0-5: the id and epoch of an idempotent or transactional producer (KIP-98).
 
-2: flexible. 3: the producer's current id (KIP-360); without a transactional id it gets a new one, as in Kafka. A
-transactional id gets UNSUPPORTED_VERSION, which is fatal to clients: transactions are not supported.
+2: flexible. 3: the producer's current id (KIP-360); without a transactional id it gets a new one, as in Kafka. 4:
+PRODUCER_FENCED. With a transactional id it fences earlier producers, and aborts their transaction first (T4).
 """
 
 import asyncio
+from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.transactions.client_checks import check_usable, known_code
+from broker.producer import Producer
+from broker.transactions.calls import InitProducer
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 
-NONE = -1
+NONE: Final = -1
+FENCED_SINCE: Final = 4
 
 
 def handle(
-    caller: Caller, _: RequestHeader, request: InitProducerIdRequest
+    caller: Caller, header: RequestHeader, request: InitProducerIdRequest
 ) -> InitProducerIdResponse | asyncio.Future[InitProducerIdResponse]:
     if request.transactional_id == "" or (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=NONE)
-    if request.transactional_id is not None:
-        caller.listener.context.refusals.log_once(
-            "transactions are not served", transactional_id=request.transactional_id
-        )
-        return InitProducerIdResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, producer_epoch=NONE)
-    return asyncio.ensure_future(_allocate(caller))
+    return asyncio.ensure_future(_answer(caller, header.api_version, request))
 
 
-async def _allocate(caller: Caller) -> InitProducerIdResponse:
-    context = caller.listener.context
+async def _answer(caller: Caller, version: int, request: InitProducerIdRequest) -> InitProducerIdResponse:
     try:
-        producer = await context.node.producer_ids.allocate()
+        producer = await _initialize(caller, request)
     except RefusedError as refused:
-        return InitProducerIdResponse(error_code=refused.code, producer_epoch=NONE)
+        code = known_code(refused, version, fenced_since=FENCED_SINCE)
+        return InitProducerIdResponse(error_code=code, producer_epoch=NONE)
     return InitProducerIdResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
+
+
+async def _initialize(caller: Caller, request: InitProducerIdRequest) -> Producer:
+    node = caller.listener.context.node
+    if request.transactional_id is None:
+        return await node.producer_ids.allocate()
+    check_usable(caller, request.transactional_id)
+    expected = None if request.producer_id == NONE else Producer(request.producer_id, request.producer_epoch)
+    call = InitProducer(request.transactional_id, request.transaction_timeout_ms, expected)
+    return (await node.transactions.init_producer(call)).producer

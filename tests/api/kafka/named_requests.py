@@ -33,9 +33,14 @@ VALUES: dict[str, Any] = {
     "cluster_id": None,
     "endpoint_type": 1,
     "cursor": None,
+    "response_partition_limit": 100,
     "assignments": [],
     "configuration_keys": None,
     "states_filter": [],
+    "state_filters": [],
+    "producer_id_filters": [],
+    "duration_filter": -1,
+    "transactional_id_pattern": None,
     "types_filter": [],
     "resource_types": [],
 }
@@ -60,6 +65,8 @@ def requests(key: ApiKey, version: int) -> Iterator[NamedRequest]:
     message = API[key].request
     names = set(_names(message, version))
     varied = {name: values for name, values in VARIED.items() if name in names}
+    if key not in (ApiKey.PRODUCE, ApiKey.INIT_PRODUCER_ID):
+        varied.pop("transactional_id", None)  # the others cannot do without
     if BY in names:
         varied[BY] = ("by name", "by id")
     for values in itertools.product(*varied.values()):

@@ -49,16 +49,17 @@ async def set_acls(node: Node, *acls: Acl) -> None:
         await node.admin(AlterAclsRequest(added=tuple(added), removed=tuple(removed)), timeout_s=30)
 
 
-async def coordinate(node: Node) -> None:
-    """Until the node answers for all groups."""
+async def coordinate(node: Node, *, transactions: bool = False) -> None:
+    """Until the node answers for all groups, or for all transactional ids."""
+    host = node.transactions if transactions else node.groups
 
     def is_loaded() -> bool:
         try:
-            return bool(node.groups.shards())
+            return bool(host.shards())
         except RefusedError:
             return False
 
-    await node.groups.make_topic()
+    await host.make_topic()
     await until(is_loaded)
 
 

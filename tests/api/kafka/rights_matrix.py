@@ -17,6 +17,7 @@ from msgspec import Struct, structs
 
 from api.kafka.registry import VERSIONS
 from broker.node import Node
+from broker.transactions.calls import InitProducer
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import CLUSTER_NAME, Acl, Operation, ResourceType
 from tests.api.kafka.named_requests import NAME, NamedRequest, requests
@@ -29,7 +30,12 @@ from wire.messages.offset_commit import OffsetCommitRequest, OffsetCommitRequest
 from wire.schema import Message
 
 RECORDED = Path(__file__).with_name("rights_matrix.txt")
-SETTINGS = (*CLOSED, "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1")
+SETTINGS = (
+    *CLOSED,
+    "group.initial.rebalance.delay.ms=0",
+    "offsets.topic.num.partitions=1",
+    "transaction.state.log.num.partitions=1",
+)
 REFUSED = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.GROUP_AUTHORIZATION_FAILED,
@@ -201,6 +207,9 @@ async def record(folder: Path) -> str:
         await create(cluster.running_nodes[0], NAME)
         await cluster.led(NAME, 1)
         await coordinate(cluster.running_nodes[0])
+        await coordinate(cluster.running_nodes[0], transactions=True)
+        await cluster.running_nodes[0].producer_ids.allocate()
+        await cluster.running_nodes[0].transactions.init_producer(InitProducer(NAME, 600_000))
         matrix = Matrix(cluster)
         await matrix.connect()
         return "\n".join([*await matrix.rows(), ""])

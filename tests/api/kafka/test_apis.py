@@ -143,13 +143,13 @@ async def test_every_idempotent_producer_has_an_id_of_its_own(client, version):
 @pytest.mark.parametrize(
     ("asked", "code"),
     [
-        (InitProducerIdRequest("transaction"), ErrorCode.UNSUPPORTED_VERSION),
+        (InitProducerIdRequest("__http.1"), ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
         (InitProducerIdRequest(""), ErrorCode.INVALID_REQUEST),
         (InitProducerIdRequest(None, producer_id=7), ErrorCode.INVALID_REQUEST),
         (InitProducerIdRequest(None, producer_epoch=7), ErrorCode.INVALID_REQUEST),
     ],
 )
-async def test_transactions_and_half_an_identity_are_refused(client, asked, code):
+async def test_unusable_ids_and_half_an_identity_are_refused(client, asked, code):
     answer = await client.ask(ApiKey.INIT_PRODUCER_ID, asked)
     assert (code, -1, -1) == (answer.error_code, answer.producer_id, answer.producer_epoch)
 

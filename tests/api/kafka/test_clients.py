@@ -157,11 +157,11 @@ async def test_kafka_python(cluster: RealCluster, codec):
     assert RECORDS == await in_thread(produce_and_consume)
 
 
-async def test_a_transactional_producer_ends_at_once_with_a_reason(cluster: RealCluster):
+async def test_before_the_upgrade_a_transactional_producer_ends_at_once_with_advice(first_version: RealCluster):
     """librdkafka tries again after every error that it does not take for fatal."""
 
     def begin() -> confluent_kafka.KafkaError | None:
-        producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "t"})
+        producer = confluent_kafka.Producer({"bootstrap.servers": first_version.bootstrap, "transactional.id": "t"})
         try:
             producer.init_transactions(60)
         except confluent_kafka.KafkaException as error:
@@ -171,8 +171,8 @@ async def test_a_transactional_producer_ends_at_once_with_a_reason(cluster: Real
     error = await in_thread(begin)
     assert error is not None
     assert error.fatal()
-    assert "produce without a transactional.id" in error.str()
-    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=cluster.bootstrap, transactional_id="t")
+    assert "run `kraft cluster upgrade`" in error.str()
+    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=first_version.bootstrap, transactional_id="t")
     with pytest.raises(aiokafka.errors.KafkaError):
         async with asyncio.timeout(30):
             await producer.start()

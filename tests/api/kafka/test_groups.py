@@ -15,7 +15,7 @@ from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.delete_groups import DeleteGroupsRequest
 from wire.messages.describe_groups import DescribeGroupsRequest
-from wire.messages.find_coordinator import SHARE, TRANSACTION, FindCoordinatorRequest
+from wire.messages.find_coordinator import SHARE, FindCoordinatorRequest
 from wire.messages.heartbeat import HeartbeatRequest
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -111,12 +111,9 @@ async def test_the_first_question_makes_the_topic_and_names_the_coordinator(clus
     assert 3 == len(topic.partitions)
 
 
-@pytest.mark.parametrize(
-    ("kind", "code"), [(TRANSACTION, ErrorCode.UNSUPPORTED_VERSION), (SHARE, ErrorCode.INVALID_REQUEST)]
-)
-async def test_coordinators_of_other_kinds_are_not_promised(client, kind, code):
-    answer = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(key_type=kind, coordinator_keys=["x"]))
-    assert code == answer.coordinators[0].error_code
+async def test_coordinators_of_other_kinds_are_not_promised(client):
+    answer = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(key_type=SHARE, coordinator_keys=["x"]))
+    assert ErrorCode.INVALID_REQUEST == answer.coordinators[0].error_code
 
 
 async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, settings):

@@ -286,7 +286,6 @@ def test_every_api_that_writes_names_what():
         ApiKey.SASL_HANDSHAKE,
         ApiKey.SASL_AUTHENTICATE,
         ApiKey.API_VERSIONS,
-        ApiKey.INIT_PRODUCER_ID,
         ApiKey.OFFSET_FOR_LEADER_EPOCH,
         ApiKey.DESCRIBE_QUORUM,
         ApiKey.UPDATE_FEATURES,

@@ -1,0 +1,65 @@
+"""Match names against a client's regular expression, in RE2's syntax as in Kafka.
+
+RE2 takes linear time and releases the GIL; with Python's `re` one pattern could stop the node. It is the extra
+`patterns` of the package, since it lacks wheels for some platforms.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from wire.errors import ErrorCode, RefusedError
+
+PATTERN_LENGTH_MAX: Final = 1_000
+MEMORY_BYTES_MAX: Final = 256 * 1024
+"""Of a compiled pattern; it also bounds the time to compile, and the time for each character of a name."""
+TURN_CPU_S: Final = 0.02
+"""After so long the thread is free for other work, and a cancelled request ends."""
+TOTAL_CPU_S: Final = 5.0
+
+Matcher = Callable[[bytes], object]
+
+
+async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
+    """The names that match as a whole; `names` is read in a thread. Raises RefusedError(INVALID_REGULAR_EXPRESSION)."""
+    matches = await asyncio.to_thread(_compile, pattern)
+    rest, found, cpu_s = iter(names), set[str](), 0.0
+    while (turn_s := await asyncio.to_thread(_match_some, matches, rest, found)) is not None:
+        cpu_s += turn_s
+        if cpu_s > TOTAL_CPU_S:
+            raise _invalid(f"the pattern takes more than {TOTAL_CPU_S:g} s for all names: use a simpler one")
+    return found
+
+
+def _match_some(matches: Matcher, names: Iterator[str], found: set[str]) -> float | None:
+    """Add matching names to `found` for one turn; returns its seconds, or None after the last name."""
+    began_s = time.thread_time()
+    for name in names:
+        if matches(name.encode()):
+            found.add(name)
+        if (turn_s := time.thread_time() - began_s) >= TURN_CPU_S:
+            return turn_s
+    return None
+
+
+def _compile(pattern: str) -> Matcher:
+    if len(pattern) > PATTERN_LENGTH_MAX:
+        raise _invalid(f"a pattern may have {PATTERN_LENGTH_MAX} characters: use a shorter one")
+    try:
+        import re2  # noqa: PLC0415 - an extra
+    except ImportError:
+        raise _invalid("patterns need RE2: run `pip install google-re2` where the node is installed") from None
+    options = re2.Options()
+    options.max_mem = MEMORY_BYTES_MAX
+    options.never_capture = True
+    options.log_errors = False
+    try:
+        matches: Matcher = re2.compile(pattern.encode(), options).fullmatch
+    except re2.error:
+        raise _invalid("the pattern is not in RE2's syntax, or repeats too much: use a simpler one") from None
+    return matches
+
+
+def _invalid(message: str) -> RefusedError:
+    return RefusedError(ErrorCode.INVALID_REGULAR_EXPRESSION, message)

@@ -1,0 +1,46 @@
+"""AddOffsetsToTxn 0-4: add the partition that stores a group's offsets to a transaction.
+
+2: PRODUCER_FENCED. 3: flexible. It creates the offsets topic: a producer asks for the group's coordinator only later.
+"""
+
+import asyncio
+from typing import Final
+
+from api.kafka.context import Caller, KafkaNode
+from api.kafka.transactions.client_checks import check_usable, known_code
+from broker.groups.host import OFFSETS_TOPIC
+from broker.producer import Producer
+from broker.transactions.calls import AddPartitions
+from broker.transactions.transaction import TransactionPartition
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
+from wire.messages.headers import RequestHeader
+
+FENCED_SINCE: Final = 2
+
+
+def handle(
+    caller: Caller, header: RequestHeader, request: AddOffsetsToTxnRequest
+) -> asyncio.Future[AddOffsetsToTxnResponse]:
+    return asyncio.ensure_future(_add(caller, header.api_version, request))
+
+
+async def _add(caller: Caller, version: int, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse:
+    node = caller.listener.context.node
+    producer = Producer(request.producer_id, request.producer_epoch)
+    try:
+        check_usable(caller, request.transactional_id)
+        partition = await _offsets_partition(node, request.group_id)
+        await node.transactions.add_partitions(AddPartitions(request.transactional_id, producer, (partition,)))
+    except RefusedError as refused:
+        return AddOffsetsToTxnResponse(error_code=known_code(refused, version, fenced_since=FENCED_SINCE))
+    return AddOffsetsToTxnResponse()
+
+
+async def _offsets_partition(node: KafkaNode, group_id: str) -> TransactionPartition:
+    if not node.groups.has_topic:
+        await node.groups.make_topic()
+    partition = node.groups.partition_of(group_id)
+    if partition is None:
+        raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{OFFSETS_TOPIC} is being created: try again")
+    return TransactionPartition(OFFSETS_TOPIC, partition, node.image.topic_ids[OFFSETS_TOPIC])

@@ -1,0 +1,111 @@
+"""AddPartitionsToTxn 0-5: add partitions to a transaction, all or none; the first begins it.
+
+2: PRODUCER_FENCED. 3: flexible. 4: for brokers: many transactions, internal topics too, or only verify (KIP-890).
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from api.kafka.context import Caller
+from api.kafka.transactions.client_checks import check_usable, known_code, partition_error
+from broker.producer import Producer
+from broker.transactions.calls import AddPartitions
+from broker.transactions.transaction import TransactionPartition
+from metadata.image import Image
+from metadata.topic_names import INTERNAL_TOPICS
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnPartitionResult,
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTopicResult,
+    AddPartitionsToTxnTransaction,
+)
+from wire.messages.headers import RequestHeader
+
+FENCED_SINCE: Final = 2
+BROKERS_SINCE: Final = 4
+
+Results = list[AddPartitionsToTxnTopicResult]
+
+
+def handle(
+    caller: Caller, header: RequestHeader, request: AddPartitionsToTxnRequest
+) -> asyncio.Future[AddPartitionsToTxnResponse]:
+    answer = _answer_broker if header.api_version >= BROKERS_SINCE else _answer_client
+    return asyncio.ensure_future(answer(caller, header.api_version, request))
+
+
+def refuse_topics(
+    image: Image, request: AddPartitionsToTxnRequest, codes: Mapping[str, ErrorCode]
+) -> AddPartitionsToTxnResponse:
+    """The answer to a client if some topics are refused with these codes."""
+    return AddPartitionsToTxnResponse(
+        results_by_topic_v3_and_below=_not_added(image, request.v3_and_below_topics, codes)
+    )
+
+
+async def _answer_client(
+    caller: Caller, version: int, request: AddPartitionsToTxnRequest
+) -> AddPartitionsToTxnResponse:
+    if any(topic.name in INTERNAL_TOPICS for topic in request.v3_and_below_topics):
+        codes = dict.fromkeys(INTERNAL_TOPICS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        return refuse_topics(caller.listener.context.node.image, request, codes)
+    transaction = AddPartitionsToTxnTransaction(
+        request.v3_and_below_transactional_id,
+        request.v3_and_below_producer_id,
+        request.v3_and_below_producer_epoch,
+        topics=request.v3_and_below_topics,
+    )
+    return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=await _add(caller, version, transaction))
+
+
+async def _answer_broker(
+    caller: Caller, version: int, request: AddPartitionsToTxnRequest
+) -> AddPartitionsToTxnResponse:
+    results = [
+        AddPartitionsToTxnResult(one.transactional_id, await _add(caller, version, one)) for one in request.transactions
+    ]
+    return AddPartitionsToTxnResponse(results_by_transaction=results)
+
+
+async def _add(caller: Caller, version: int, transaction: AddPartitionsToTxnTransaction) -> Results:
+    node = caller.listener.context.node
+    image, topics = node.image, transaction.topics
+    named = dict.fromkeys((topic.name, index) for topic in topics for index in topic.partitions)
+    if any(partition_error(image, *one) for one in named):
+        return _not_added(image, topics, {})
+    call = AddPartitions(
+        transaction.transactional_id,
+        Producer(transaction.producer_id, transaction.producer_epoch),
+        tuple(TransactionPartition(name, index, image.topic_ids[name]) for name, index in named),
+        verify_only=transaction.verify_only,
+    )
+    try:
+        check_usable(caller, transaction.transactional_id)
+        membership = await node.transactions.add_partitions(call)
+    except RefusedError as refused:
+        code = known_code(refused, version, fenced_since=FENCED_SINCE)
+        return _results(topics, lambda *_: code)
+    missing = {(one.topic, one.partition) for one in membership.missing}
+    return _results(topics, lambda *one: ErrorCode.TRANSACTION_ABORTABLE if one in missing else ErrorCode.NONE)
+
+
+def _not_added(image: Image, topics: list[AddPartitionsToTxnTopic], codes: Mapping[str, ErrorCode]) -> Results:
+    def code(name: str, index: int) -> ErrorCode:
+        return codes.get(name) or partition_error(image, name, index) or ErrorCode.OPERATION_NOT_ATTEMPTED
+
+    return _results(topics, code)
+
+
+def _results(topics: list[AddPartitionsToTxnTopic], code: Callable[[str, int], ErrorCode]) -> Results:
+    return [
+        AddPartitionsToTxnTopicResult(
+            topic.name,
+            [AddPartitionsToTxnPartitionResult(index, code(topic.name, index)) for index in topic.partitions],
+        )
+        for topic in topics
+    ]

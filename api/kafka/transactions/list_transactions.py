@@ -1,0 +1,52 @@
+"""ListTransactions 0-2: the transactional ids that this broker coordinates, by state and producer id.
+
+1: only those that began longer ago than a duration (KIP-994). 2: only those that match a pattern (KIP-1152). The answer
+is COORDINATOR_LOAD_IN_PROGRESS while a partition is being loaded, since an incomplete list would mislead.
+"""
+
+import asyncio
+from typing import Final
+
+from api.kafka.context import Caller, KafkaContext, KafkaNode
+from api.kafka.patterns import matching_names
+from broker.transactions.transaction import State
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.headers import RequestHeader
+from wire.messages.list_transactions import ListedTransaction, ListTransactionsRequest, ListTransactionsResponse
+
+LABELS: Final = {state: state.label for state in State}
+KNOWN_STATES: Final = frozenset({*LABELS.values(), "PrepareEpochFence"})
+"""Kafka passes through the last on its way to PrepareAbort."""
+
+
+def handle(
+    caller: Caller, _: RequestHeader, request: ListTransactionsRequest
+) -> asyncio.Future[ListTransactionsResponse]:
+    return asyncio.ensure_future(_list(caller.listener.context, request))
+
+
+async def _list(context: KafkaContext, request: ListTransactionsRequest) -> ListTransactionsResponse:
+    try:
+        found = _select(context.node, request)
+        if request.transactional_id_pattern:
+            names = await matching_names(request.transactional_id_pattern, (one.transactional_id for one in found))
+            found = [one for one in found if one.transactional_id in names]
+    except RefusedError as refused:
+        if refused.code is ErrorCode.INVALID_REGULAR_EXPRESSION:  # the answer has no message
+            context.refusals.log_once("pattern refused", reason=refused.message)
+        return ListTransactionsResponse(error_code=refused.code)
+    unknown = sorted(set(request.state_filters) - KNOWN_STATES)
+    return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
+
+
+def _select(node: KafkaNode, request: ListTransactionsRequest) -> list[ListedTransaction]:
+    """As in Kafka, an id without a transaction passes every duration."""
+    states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
+    now_ms = node.machine.clock.wall_ms()
+    return [
+        ListedTransaction(one.transactional_id, one.producer.producer_id, LABELS[one.state])
+        for one in node.transactions.transactions()
+        if (not states or LABELS[one.state] in states)
+        and (not producer_ids or one.producer.producer_id in producer_ids)
+        and (request.duration_filter < 0 or now_ms - one.start_ms > request.duration_filter)
+    ]
