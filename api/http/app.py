@@ -13,6 +13,8 @@ from aiohttp import web
 
 from api.http.access.cross_origin import allow_origins
 from api.http.access.login import quiet_challenge
+from api.http.atomic.atomic_batches import TRANSACTIONAL_IDS, serve_calls
+from api.http.atomic.transactional_ids import TransactionalIds
 from api.http.consumers.instances import INSTANCES, Instances
 from api.http.listener import GuardedConnection
 from api.http.metrics.group_series import GROUP_SERIES, GroupSeries
@@ -62,6 +64,8 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     app = web.Application(middlewares=[_answer], client_max_size=settings.body_bytes_max)
     context = app[CONTEXT] = Context(node, settings)
     instances = app[INSTANCES] = Instances(context)
+    transactional_ids = app[TRANSACTIONAL_IDS] = TransactionalIds(context)
+    serve_calls(context, instances)
     tails = app[TAILS] = Tails(context)
     app[SEARCH_TURNS] = SearchTurns()
     group_series = app[GROUP_SERIES] = GroupSeries(context)
@@ -72,6 +76,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 
     async def close(_app: web.Application) -> None:
         context.drain()
+        await transactional_ids.close()
         await instances.close()
         await tails.close()
         await group_series.close()

@@ -26,6 +26,7 @@ from api.http.protocol.replies import body_reply, json_reply
 from api.http.reads.fetch import MAX_INT32, ReadQuery, fetch_query_of
 from api.http.reads.fetched_records import convert_records, records_in, records_packed, records_v2
 from api.http.reads.fetching import fetch_batches
+from api.http.reads.isolation import IsolationQuery
 from api.http.routing.context import context_of, now_ms
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
@@ -115,7 +116,7 @@ async def get_offsets(request: web.Request) -> web.Response:
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
-    found, leader = await offsets_body(request, topic, partition, None)
+    found, leader = await offsets_body(request, topic, partition, None, query_of(request, IsolationQuery).isolation)
     answer = PartitionOffsetsV2(beginning_offset=found["earliest_offset"], end_offset=found["latest_offset"])
     return json_reply(answer, headers=leader_headers(context, leader))
 

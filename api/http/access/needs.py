@@ -13,6 +13,8 @@ class Place(Enum):
     """In the path; or the cluster, which has no name. Checked before the handler runs."""
     BODY = auto()
     """In the body or the query: the handler calls `Rights.check` before it looks them up."""
+    OFFSETS = auto()
+    """In the `offsets` that a body may have: the handler calls `Rights.check_offsets`."""
     ANSWER = auto()
     """The request names none: the handler leaves out what `Rights.may_see` hides."""
     ANY = auto()
@@ -56,6 +58,11 @@ ALTER_TOPIC_CONFIGS: Final = (topic(Operation.ALTER_CONFIGS),)
 CREATE_TOPIC: Final = (Need(Operation.CREATE, ResourceType.TOPIC, Place.BODY, or_on_cluster=Operation.CREATE),)
 WRITE_ANY_TOPIC: Final = (
     Need(Operation.WRITE, ResourceType.TOPIC, Place.ANY, or_on_cluster=Operation.IDEMPOTENT_WRITE),
+)
+WRITE_ATOMICALLY: Final = (
+    topic(Operation.WRITE, Place.BODY),
+    Need(Operation.READ, ResourceType.GROUP, Place.OFFSETS),
+    topic(Operation.READ, Place.OFFSETS),
 )
 SEE_TOPICS: Final = (topic(Operation.DESCRIBE, Place.ANSWER),)
 SEE_TOPIC_CONFIGS: Final = (topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER),)

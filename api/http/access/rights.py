@@ -66,11 +66,21 @@ class Rights:
 
         `are_named`: False if the client did not name them, and must not learn the names from the refusal.
         """
-        needs = [need for need in self._needs if need.place is not Place.PATH and need.resource_type is resource_type]
+        elsewhere = (Place.PATH, Place.OFFSETS)
+        needs = [need for need in self._needs if need.place not in elsewhere and need.resource_type is resource_type]
         assert needs, f"the route declares no need for a {resource_type.name} that its body names"
         for name in dict.fromkeys(names):
             for need in needs:
                 self._require(need, name, is_named=are_named)
+
+    def check_offsets(self, group_id: str, topics: Iterable[str]) -> None:
+        """Refuse the `offsets` of a body, unless the client may commit them."""
+        names = {ResourceType.GROUP: [group_id], ResourceType.TOPIC: sorted(topics)}
+        needs = [need for need in self._needs if need.place is Place.OFFSETS]
+        assert needs, "the route declares no need for offsets"
+        for need in needs:
+            for name in names[need.resource_type]:
+                self._require(need, name)
 
     def may_see(self, resource_type: ResourceType, name: str) -> bool:
         """Whether an answer may contain this resource."""

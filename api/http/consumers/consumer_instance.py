@@ -8,7 +8,8 @@ offset, and a late commit must not move it.
 Invariants: a position moves only past delivered records, or by a seek. A partition that returns in the very next
 generation keeps its position, since no other member had it; otherwise it starts at the committed offset. Without one,
 `latest` is the end offset at the time of the subscription, however late the first poll comes. An automatic commit never
-covers the records of the last poll, unless the client deletes the instance.
+covers the records of the last poll, unless the client deletes the instance. A partition does not start while a
+transaction may still change its committed offset (T5).
 """
 
 from __future__ import annotations
@@ -76,6 +77,8 @@ class ConsumerInstance:
         self.changed = asyncio.Event()
         """Set when a waiting poll must look again: new assignment, seek, end of the instance."""
         self.positions: dict[TopicPartition, int] = {}
+        self.first_positions: dict[TopicPartition, int] = {}
+        """Where it began to read, or its last seek; this counts while the group has no committed offset."""
         self.names_blocked = True
         """Whether the next poll reports a partition that needs a seek, before it delivers records of the others."""
         self.is_over = False
@@ -185,6 +188,8 @@ class ConsumerInstance:
             generation_id, kept = self._revoked
             if membership.generation_id == generation_id + 1:
                 self.positions = {one: at for one, at in kept.items() if one in membership.assignment} | self.positions
+            else:
+                self.first_positions.clear()
             self._forget_positions(membership.assignment)
         self.wake()
 
@@ -198,7 +203,7 @@ class ConsumerInstance:
         self.positions = {}
 
     def _forget_positions(self, but: frozenset[TopicPartition]) -> None:
-        for known in (self.positions, self._consumed, self._committed):
+        for known in (self.positions, self.first_positions, self._consumed, self._committed):
             for one in known.keys() - but:
                 del known[one]
         self.wake()
@@ -241,8 +246,27 @@ class ConsumerInstance:
     def seek(self, offsets: Mapping[TopicPartition, int]) -> None:
         self.check_owned(offsets)
         self.positions.update(offsets)
+        self.first_positions.update(offsets)
         self._consumed.update(offsets)
         self.wake()
+
+    def rewind(self, partitions: Iterable[TopicPartition]) -> None:
+        """Go on at the committed offsets; without one, at the first position."""
+        for one in partitions:
+            for known in (self.positions, self._consumed, self._revoked[1]):
+                known.pop(one, None)
+        self.wake()
+
+    def on_pending_commit(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """A transaction may commit these offsets: a position before its offset waits for the outcome."""
+        for one in offsets:
+            self._committed.pop(one, None)
+        if behind := [one for one, offset in offsets.items() if self.positions.get(one, offset) < offset]:
+            self.rewind(behind)
+
+    @property
+    def lacks_positions(self) -> bool:
+        return not self.positions.keys() >= self.assignment
 
     async def seek_to(self, partitions: Collection[TopicPartition], where: str) -> None:
         """Seek to `earliest` or `latest`."""
@@ -268,12 +292,16 @@ class ConsumerInstance:
         """Set missing positions: to the committed offset, else as `auto.offset.reset` says.
 
         Returns the partitions that still have none because their leader does not answer: the others can be read.
+        Those with a pending offset get none either, which is no error.
         """
         fresh = [one for one in self.assignment if one not in self.positions]
         if not fresh:
             return {}
-        offsets, generation = self._context.node.groups.offsets_of(self.group_id), self._generation
+        core, generation = self._context.node.groups.shard(self.group_id).core, self._generation
+        offsets, changing = core.offsets_of(self.group_id), core.changing_partitions(self.group_id)
+        fresh = [one for one in fresh if one not in changing]
         found: dict[TopicPartition, int | ApiError] = {}
+        found |= {one: self.first_positions[one] for one in fresh if one in self.first_positions}
         found |= {one: committed_offsets.offset for one in fresh if (committed_offsets := offsets.get(one)) is not None}
         found |= await self._find_start([one for one in fresh if one not in found])
         if self._generation != generation:
@@ -282,6 +310,7 @@ class ConsumerInstance:
         for one, offset in found.items():
             if one in own and not isinstance(offset, ApiError):
                 self.positions.setdefault(one, offset)
+                self.first_positions.setdefault(one, offset)
                 self._consumed.setdefault(one, offset)
         return {one: error for one, error in found.items() if isinstance(error, ApiError)}
 
@@ -325,7 +354,9 @@ class ConsumerInstance:
                 if loop.time() > ask_until_s:
                     return ApiError(503, RETRIABLE, f"the leaders of topic {one.topic!r} do not answer: try again")
                 try:
-                    found, _ = await offsets_at_leader(self._context, topic, one.partition)
+                    found, _ = await offsets_at_leader(
+                        self._context, topic, one.partition, isolation=self.settings.isolation
+                    )
                 except ApiError as error:
                     return error
             return Bounds(int(found["earliest_offset"]), int(found["latest_offset"]))
@@ -339,7 +370,7 @@ class ConsumerInstance:
         if where == "none" or f"{where}_offset" not in error.details:
             error.details |= {"topic": one.topic, "partition": one.partition}
             raise error
-        self.positions[one] = self._consumed[one] = int(error.details[f"{where}_offset"])
+        self.positions[one] = self.first_positions[one] = self._consumed[one] = int(error.details[f"{where}_offset"])
 
     # ---- commits
 
@@ -393,11 +424,15 @@ class ConsumerInstance:
         self._committed |= offsets_committed
         self._consumed |= offsets_committed  # otherwise the next automatic commit would undo this one
 
-    async def _commit_at_coordinator(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Codes:
+    def commit_of(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> OffsetsToCommit:
+        """Return the offsets as a commit by this member in its current generation."""
         member, who = self._membership, (NO_MEMBER, None, NO_GENERATION)
         if member is not None:
             who = (member.member_id, None, member.generation_id)
-        to_commit = OffsetsToCommit(self.group_id, *who, offsets)
+        return OffsetsToCommit(self.group_id, *who, offsets)
+
+    async def _commit_at_coordinator(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Codes:
+        to_commit = self.commit_of(offsets)
         groups = self._context.node.groups
         answer = groups.ask(self.group_id, lambda core, call, now: core.commit(call, to_commit, now))
         codes: Codes | ErrorCode = await answer if isinstance(answer, asyncio.Future) else answer

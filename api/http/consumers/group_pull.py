@@ -2,6 +2,7 @@
 
 The first partition changes with each pull, so that a busy one does not use up `max_bytes` every time. The wait ends
 with the first records, at the deadline, or when `until` is set. A partition that cannot be read has its error instead.
+There is no wait if a position can move past markers or aborted records: the caller moves it, and pulls again.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from api.http.reads.fetching import Batches, FetchQuery, fetch_batches
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from api.http.reads.isolation import Isolation
     from api.http.routing.context import Context
     from broker.groups.offsets import TopicPartition
 
@@ -30,6 +32,7 @@ class PullLimits(NamedTuple):
     max_bytes: int
     min_bytes: int
     timeout_ms: int
+    isolation: Isolation
 
 
 async def pull(
@@ -38,8 +41,8 @@ async def pull(
     """Return the records from these offsets on, by partition, in the order of reading."""
     if not positions:
         return {}
-    found = await _pull_available(context, positions, limits.max_bytes)
-    if limits.timeout_ms <= 0 or any(isinstance(one, ApiError) or one.data for one in found.values()):
+    found = await _pull_available(context, positions, limits.max_bytes, limits.isolation)
+    if limits.timeout_ms <= 0 or any(isinstance(one, ApiError) or one.has_moved for one in found.values()):
         return found
     each = limits._replace(max_bytes=max(1, limits.max_bytes // len(positions)))
     fetches = {asyncio.ensure_future(_fetch(context, one, positions[one], each)): one for one in positions}
@@ -52,7 +55,9 @@ async def pull(
     return found | {one: task.result() for task, one in fetches.items() if task.done() and not task.cancelled()}
 
 
-async def _pull_available(context: Context, positions: Mapping[TopicPartition, int], left_bytes: int) -> PullResult:
+async def _pull_available(
+    context: Context, positions: Mapping[TopicPartition, int], left_bytes: int, isolation: Isolation
+) -> PullResult:
     found: PullResult = {}
     order = list(positions)
     turn = next(_turns) % len(order)
@@ -61,7 +66,7 @@ async def _pull_available(context: Context, positions: Mapping[TopicPartition, i
         some = order[start : start + AT_ONCE]
         if left_bytes <= 0:
             break
-        limits = PullLimits(max(left_bytes // len(some), 1), 1, 0)
+        limits = PullLimits(max(left_bytes // len(some), 1), 1, 0, isolation)
         batches = await asyncio.gather(*(_fetch(context, one, positions[one], limits) for one in some))
         found.update(zip(some, batches, strict=True))
         left_bytes -= sum(len(one.data) for one in batches if isinstance(one, Batches))
@@ -72,7 +77,7 @@ async def _fetch(context: Context, one: TopicPartition, offset: int, limits: Pul
     topic = context.node.image.topic(one.topic)
     if topic is None:
         return topic_not_found(one.topic)
-    wanted = FetchQuery(offset, None, limits.max_bytes, limits.min_bytes, limits.timeout_ms)
+    wanted = FetchQuery(offset, None, limits.max_bytes, limits.min_bytes, limits.timeout_ms, limits.isolation)
     try:
         return await fetch_batches(context, topic, one.partition, wanted, may_forward=True)
     except ApiError as error:

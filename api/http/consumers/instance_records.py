@@ -142,8 +142,11 @@ async def _next_records(
             client_rights().check(ResourceType.TOPIC, {one.topic for one in instance.assignment})
             changed = instance.changed
             away = await instance.find_positions()
-            left_ms = 0 if away else int((until_s - loop.time()) * 1000)
-            limits = PullLimits(shape.max_bytes, max(1, instance.settings.fetch_min_bytes), left_ms)
+            is_incomplete = bool(away) or instance.lacks_positions
+            left_ms = 0 if is_incomplete else int((until_s - loop.time()) * 1000)
+            limits = PullLimits(
+                shape.max_bytes, max(1, instance.settings.fetch_min_bytes), left_ms, instance.settings.isolation
+            )
             positions = {one: at for one, at in instance.positions.items() if one not in blocked}
             pulled = await pull(context, positions, limits, changed)
             parts, newly_blocked = _convert(instance, pulled, positions, shape)
@@ -157,8 +160,8 @@ async def _next_records(
                 _raise_blocked(instance, blocked)
                 _raise_if_all_failed({**pulled, **away})
                 return []
-            if away or not pulled or any(isinstance(one, ApiError) for one in pulled.values()):
-                pause_s = PAUSE_S if away or pulled else until_s - loop.time()
+            if is_incomplete or not pulled or any(isinstance(one, ApiError) for one in pulled.values()):
+                pause_s = PAUSE_S if is_incomplete or pulled else until_s - loop.time()
                 await _pause(changed, min(pause_s, until_s - loop.time()))
     finally:
         instance.polling.release()
@@ -202,7 +205,7 @@ def _convert(
             found.parts.append(Part(one, batches, records, next_offset))
             left -= len(records)
         else:
-            instance.positions[one] = max(positions[one], next_offset)  # skip control batches and the like
+            instance.positions[one] = max(positions[one], next_offset)  # skip markers and aborted records
     return found
 
 
@@ -254,6 +257,7 @@ def _in_v3(part: Part) -> dict[str, Any]:
         "partition_id": part.partition.partition,
         "next_offset": part.next_offset,
         "high_watermark": part.batches.high_watermark,
+        "last_stable_offset": part.batches.last_stable_offset,
         "log_start_offset": part.batches.log_start_offset,
         "records": part.records,
     }

@@ -4,7 +4,7 @@ Refuses (422, 42204) unknown settings and invalid values. Numbers and booleans m
 proxy send them.
 """
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct, field
@@ -12,10 +12,14 @@ from msgspec import Meta, Struct, field
 from api.http.protocol import json_guard
 from api.http.protocol.errors import ApiError
 from api.http.protocol.group_errors import consumer_config_error
+from api.http.reads.isolation import READ_COMMITTED, READ_UNCOMMITTED, Isolation
+
+Choice = TypeVar("Choice", bound=str)
 
 NAME_LENGTH_MAX: Final = 249
 FORMATS: Final = ("binary", "json")
 RESETS: Final = ("earliest", "latest", "none")
+ISOLATIONS: Final[tuple[Isolation, ...]] = (READ_COMMITTED, READ_UNCOMMITTED)
 INSTANCE_TIMEOUT_MS: Final = 300_000
 INSTANCE_TIMEOUT_MS_MIN: Final = 1_000
 INSTANCE_TIMEOUT_MS_MAX: Final = 3_600_000
@@ -38,6 +42,8 @@ class NewInstance(Struct, forbid_unknown_fields=True):
     """How long a request for records waits, unless it has a `timeout`."""
     instance_timeout_ms: int | str = field(default=INSTANCE_TIMEOUT_MS, name="consumer.instance.timeout.ms")
     """After this time without a request the instance is deleted, and its partitions go to the other members."""
+    isolation: str = field(default=READ_COMMITTED, name="isolation.level")
+    """`read_uncommitted` includes the records of open and of aborted transactions."""
 
 
 class InstanceSettings(Struct, frozen=True):
@@ -49,6 +55,7 @@ class InstanceSettings(Struct, frozen=True):
     fetch_min_bytes: int
     request_timeout_ms: int
     instance_timeout_ms: int
+    isolation: Isolation
 
 
 _decoder: Final = msgspec.json.Decoder(NewInstance)
@@ -75,12 +82,13 @@ def instance_settings(body: bytes) -> InstanceSettings:
             INSTANCE_TIMEOUT_MS_MIN,
             INSTANCE_TIMEOUT_MS_MAX,
         ),
+        _choice("isolation.level", wanted.isolation, ISOLATIONS),
     )
 
 
-def _choice(name: str, value: str, known: tuple[str, ...]) -> str:
+def _choice(name: str, value: str, known: tuple[Choice, ...]) -> Choice:
     if value.lower() in known:
-        return value.lower()
+        return known[known.index(value.lower())]
     if name == "format" and value.lower() in ("avro", "protobuf", "jsonschema"):
         raise consumer_config_error(
             f"format {value!r} needs a schema registry, which is not supported: use {' or '.join(known)}"

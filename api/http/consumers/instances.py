@@ -57,20 +57,28 @@ class Instances:
             self._sweeping = loop.create_task(self._sweep(), name="consumer instances")
         return made
 
-    @contextlib.contextmanager
-    def borrow(self, group_id: str, instance_id: str) -> Iterator[ConsumerInstance]:
-        """Lend the instance to a request; 404 if it does not exist any more."""
+    def find(self, group_id: str, instance_id: str) -> ConsumerInstance | None:
         found = self._by_name.get((group_id, instance_id))
-        if found is None or found.is_lost or not client_rights().may_use(found.owner):
+        return None if found is None or found.is_lost else found
+
+    def borrow(self, group_id: str, instance_id: str) -> contextlib.AbstractContextManager[ConsumerInstance]:
+        """Lend the instance to a request; 404 if it does not exist any more."""
+        found = self.find(group_id, instance_id)
+        if found is None or not client_rights().may_use(found.owner):
             raise instance_not_found(group_id, instance_id)
-        self._in_use[found] = self._in_use.get(found, 0) + 1
+        return self.keep(found)
+
+    @contextlib.contextmanager
+    def keep(self, instance: ConsumerInstance) -> Iterator[ConsumerInstance]:
+        """Keep the instance from expiring."""
+        self._in_use[instance] = self._in_use.get(instance, 0) + 1
         try:
-            yield found
+            yield instance
         finally:
-            found.last_used_s = asyncio.get_running_loop().time()
-            self._in_use[found] -= 1
-            if not self._in_use[found]:
-                del self._in_use[found]
+            instance.last_used_s = asyncio.get_running_loop().time()
+            self._in_use[instance] -= 1
+            if not self._in_use[instance]:
+                del self._in_use[instance]
 
     async def delete(self, instance: ConsumerInstance) -> None:
         self._by_name.pop((instance.group_id, instance.instance_id), None)

@@ -22,6 +22,8 @@ class PolledPartition(Answer):
     next_offset: int
     """Where the next request goes on."""
     high_watermark: int
+    last_stable_offset: int
+    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
     log_start_offset: int
     records: list[FetchedRecord]
 

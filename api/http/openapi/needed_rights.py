@@ -22,7 +22,11 @@ def _required(need: Need) -> str:
     if need.or_login:
         return f"a login, or `{need.operation.name}` on the cluster"
     kind = need.resource_type.name.lower()
-    resources = {Place.BODY: f"each {kind} that the request names", Place.ANY: f"any {kind}"}
+    resources = {
+        Place.BODY: f"each {kind} that the request names",
+        Place.OFFSETS: f"each {kind} in `offsets`",
+        Place.ANY: f"any {kind}",
+    }
     resource = resources.get(need.place, f"the {kind}")
     return f"`{need.operation.name}` on {resource}{_or_on_cluster(need)}"
 

@@ -47,6 +47,13 @@ class RecordError(Answer):
     message: str
 
 
+class CommittedPosition(Answer):
+    topic_name: str
+    partition_id: int
+    offset: int | None
+    """null if the group has committed none."""
+
+
 class Error(Answer):
     """The answer to a request that failed; `message` says what to do."""
 
@@ -69,3 +76,7 @@ class Error(Answer):
     partition: int | UnsetType = UNSET
     members_count: int | UnsetType = UNSET
     """Of a group that must be empty."""
+    sequence: int | UnsetType = UNSET
+    """The last one that the writer of an atomic batch has committed."""
+    offsets: list[CommittedPosition] | UnsetType = UNSET
+    """The group's committed offsets, if an atomic batch does not begin there."""

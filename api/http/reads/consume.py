@@ -21,7 +21,6 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import request_bytes
-from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
 from api.http.reads.fetch import PollTimeoutField
 from api.http.reads.fetched_records import (
@@ -32,6 +31,7 @@ from api.http.reads.fetched_records import (
     records_v3,
 )
 from api.http.reads.fetching import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
+from api.http.reads.isolation import Isolation, IsolationQuery
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
@@ -43,13 +43,13 @@ from metadata.integers import MAX_INT32
 CountField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 
 
-class ConsumeQuery(Query):
+class ConsumeQuery(IsolationQuery):
     timeout: PollTimeoutField = 0
     """Wait for so many ms until a partition has records."""
     format: ReadFormat = "auto"
     """How keys and values are written; `auto` is text if they are UTF-8, else base64.
 
-    `decoded` is the same, but records of `__consumer_offsets` are JSON."""
+    `decoded` is the same, but records of internal topics are JSON."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
 
@@ -79,6 +79,8 @@ class ConsumedPartition(Struct, forbid_unknown_fields=True, kw_only=True):
     next_offset: int | UnsetType = UNSET
     """Where to continue; of an error the first offset after what cannot be read, if that helps."""
     high_watermark: int | UnsetType = UNSET
+    last_stable_offset: int | UnsetType = UNSET
+    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
     log_start_offset: int | UnsetType = UNSET
     records: list[FetchedRecord] | UnsetType = UNSET
     error_code: int | UnsetType = UNSET
@@ -105,7 +107,7 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     query = query_of(request, ConsumeQuery)
     wanted = parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")
-    positions = _positions(topic, wanted, only, context)
+    positions = _positions(topic, wanted, only, context, query.isolation)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
     with context.interruptions.interruptible(client_rights()):
@@ -143,6 +145,7 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> di
             partition_id=partition,
             next_offset=following,
             high_watermark=batches.high_watermark,
+            last_stable_offset=batches.last_stable_offset,
             log_start_offset=batches.log_start_offset,
             records=records,
         )
@@ -161,7 +164,9 @@ def _failure(partition: int, error: ApiError) -> ConsumedPartition:
     )
 
 
-def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None, context: Context) -> dict[int, FetchQuery]:
+def _positions(
+    topic: Topic, wanted: ConsumeRequest, only: int | None, context: Context, isolation: Isolation
+) -> dict[int, FetchQuery]:
     ways = [bool(wanted.offsets), wanted.from_beginning, wanted.timestamp is not None]
     if sum(ways) > 1:
         raise bad_request("offsets, from_beginning and timestamp exclude each other: give one")
@@ -178,7 +183,7 @@ def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None, context: 
         where = dict.fromkeys(range(len(topic.partitions)) if only is None else (only,), everywhere)
     total_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
     max_bytes = max(1, total_bytes // len(where))
-    return {p: FetchQuery(offset, wanted.timestamp, max_bytes, 1, 0) for p, offset in where.items()}
+    return {p: FetchQuery(offset, wanted.timestamp, max_bytes, 1, 0, isolation) for p, offset in where.items()}
 
 
 async def _fetch_all(
@@ -204,7 +209,7 @@ async def _fetch_all(
         return found
     waiting = {
         asyncio.ensure_future(
-            fetch(p, FetchQuery(batches.start_offset, None, positions[p].max_bytes, 1, timeout_ms))
+            fetch(p, positions[p]._replace(offset=batches.next_offset, timestamp_ms=None, timeout_ms=timeout_ms))
         ): p
         for p, batches in found.items()
         if isinstance(batches, Batches)

@@ -10,7 +10,7 @@ from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
-from api.http.protocol.query import SHOWN_MAX, Query, parse_integer
+from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
 from api.http.reads.fetched_records import (
     FetchedRecords,
@@ -21,6 +21,7 @@ from api.http.reads.fetched_records import (
     records_v3,
 )
 from api.http.reads.fetching import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
+from api.http.reads.isolation import IsolationQuery
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
@@ -42,7 +43,7 @@ _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 _encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
-class ReadQuery(Query):
+class ReadQuery(IsolationQuery):
     """Where a fetch begins and when it ends."""
 
     offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]{1,19})$")] | None = None
@@ -63,7 +64,7 @@ class RecordsQuery(ReadQuery):
     format: ReadFormat = "auto"
     """How keys and values are written; `auto` is text if they are UTF-8, else base64.
 
-    `decoded` is the same, but records of `__consumer_offsets` are JSON. An answer ends before a record that does not
+    `decoded` is the same, but records of internal topics are JSON. An answer ends before a record that does not
     fit, and a fetch that starts there gets 422 with `next_offset`."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
@@ -96,7 +97,7 @@ def fetch_query_of(query: ReadQuery, settings: HttpSettings) -> FetchQuery:
     timeout_ms = query.timeout if max_bytes else 0
     if offset is None and timestamp_ms is None:
         offset = EARLIEST
-    return FetchQuery(offset, timestamp_ms, max_bytes, min(query.min_bytes, max_bytes), timeout_ms)
+    return FetchQuery(offset, timestamp_ms, max_bytes, min(query.min_bytes, max_bytes), timeout_ms, query.isolation)
 
 
 def parse_offset(text: str | None) -> int | str | None:
@@ -115,7 +116,7 @@ def _answer(
     if media_type == RECORD_BATCH:
         return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=batches.headers(context))
     runs, next_offset = records_in(batches, max_records=query.max_records or MAX_INT32)
-    bounds = batches.high_watermark, batches.log_start_offset
+    bounds = batches.high_watermark, batches.last_stable_offset, batches.log_start_offset
     if media_type == MSGPACK:
         body = _encode_msgpack(PackedFetchedRecords(records_packed(runs, where[1]), next_offset, *bounds))
     else:

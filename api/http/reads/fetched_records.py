@@ -4,10 +4,11 @@ The formats of keys and values are `auto` (text if the bytes are valid UTF-8, ot
 `binary`. Refuses (422, naming topic, partition and offset) `json` for a value that is not JSON, and `string` for one
 that is not UTF-8. Refuses (500) a batch whose records cannot be decoded: it may have been appended unread. Both errors
 have `next_offset`, from which to continue. They are raised only for the first record of an answer; an error further on
-ends the answer before it. Control batches are left out.
+ends the answer before it.
 """
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
@@ -16,7 +17,6 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_error
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.fetching import Batches
-from api.http.reads.group_records import decode_group_record
 from wire.errors import RefusedError
 from wire.record_batch import Record, RecordBatch, iterate_batches
 
@@ -98,7 +98,9 @@ class FetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
     next_offset: int
     """Where to continue."""
     high_watermark: int
-    """The end of what can be read now."""
+    """The end of what all in-sync replicas have."""
+    last_stable_offset: int
+    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
     log_start_offset: int
 
 
@@ -106,6 +108,7 @@ class PackedFetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
     records: list[PackedFetchedRecord]
     next_offset: int
     high_watermark: int
+    last_stable_offset: int
     log_start_offset: int
 
 
@@ -142,9 +145,14 @@ def as_json(content: bytes, offset: int) -> FetchedData:
     return FetchedData("JSON", json)
 
 
-def as_decoded(content: bytes, offset: int) -> FetchedData:
-    """For records that `decode_group_record` has changed into JSON; it leaves those of unknown kinds."""
-    return FetchedData("JSON", Raw(content)) if content.startswith(b"{") else as_auto(content, offset)
+@dataclass(frozen=True, slots=True)
+class DecodedForm:
+    """The form of an internal topic: `decode` changes a record into JSON, and leaves those of unknown kinds."""
+
+    decode: Callable[[Record], Record]
+
+    def __call__(self, content: bytes, offset: int) -> FetchedData:
+        return FetchedData("JSON", Raw(content)) if content.startswith(b"{") else as_auto(content, offset)
 
 
 def json_text(content: bytes, offset: int, *, fix: str) -> Raw:
@@ -199,8 +207,10 @@ def records_in(batches: Batches, *, max_records: int) -> tuple[RecordRuns, int]:
     left = max_records
     start = batches.start_offset
     for batch in iterate_batches(batches.data):
-        if batch.is_control or batch.last_offset < start:
+        if batch.last_offset < start:
             continue
+        if left == 0:  # not earlier: the reader gets past the markers after its last record
+            return runs, batch.base_offset
         try:
             records = batch.records()
         except RefusedError as refused:
@@ -215,9 +225,8 @@ def records_in(batches: Batches, *, max_records: int) -> tuple[RecordRuns, int]:
         if records:
             runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, records))
         left -= len(records)
-        if left == 0:
-            last = records[-1].offset + 1 if cut_short else batch.next_offset
-            return runs, last
+        if cut_short:
+            return runs, records[-1].offset + 1
     return runs, batches.next_offset
 
 
@@ -237,8 +246,8 @@ def _headers(record: Record) -> list[FetchedHeader]:
 
 
 def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedRecord]:
-    if form is as_decoded:
-        runs = [(kind, [decode_group_record(record) for record in records]) for kind, records in runs]
+    if isinstance(form, DecodedForm):
+        runs = [(kind, [form.decode(record) for record in records]) for kind, records in runs]
     return [
         FetchedRecord(
             partition,

@@ -2,20 +2,23 @@
 
 A long poll ends early when the node drains. Every fetch is answered `fetch_timeout_s` after its own timeout at the
 latest, including all retries, whatever happens to the leader (L1). S12: the replica returns only what lies below the
-high watermark.
+high watermark. A fetch reads on past markers and aborted records, and they do not end a long poll.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.protocol.media import RECORD_BATCH
+from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolation, visible_slice
 from api.http.routing.leading import Target, at_leader
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
+from broker.replication.fetched import Fetched
 from broker.replication.own_syncs import own_syncs
-from logstore.log_answers import OffsetOutOfRangeError
+from logstore.log_answers import LogSlice, OffsetOutOfRangeError
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -25,6 +28,10 @@ if TYPE_CHECKING:
 
 ATTEMPT_S_MIN: Final = 0.25
 """The least time for one attempt."""
+SKIP_S_MAX: Final = 0.25
+"""How long after its timeout a fetch reads on through aborted records; then it returns how far it has come."""
+SKIP_BYTES: Final = 256 * 1024
+"""It reads at least so much of them at a time."""
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
 
@@ -32,6 +39,7 @@ NEXT_OFFSET: Final = "Stream-Next-Offset"
 UP_TO_DATE: Final = "Stream-Up-To-Date"
 START_OFFSET: Final = "Stream-Start-Offset"
 HIGH_WATERMARK: Final = "High-Watermark"
+LAST_STABLE_OFFSET: Final = "Last-Stable-Offset"
 LOG_START_OFFSET: Final = "Log-Start-Offset"
 LOG_END_OFFSET: Final = "Log-End-Offset"
 ABOUT_FETCH: Final = {
@@ -39,7 +47,8 @@ ABOUT_FETCH: Final = {
     NEXT_OFFSET: "Where to continue.",
     UP_TO_DATE: "`true` if there were no more records to read, else `false`.",
     START_OFFSET: "The offset that the answer starts at.",
-    HIGH_WATERMARK: "The end of what could be read.",
+    HIGH_WATERMARK: "The end of what could be read with `read_uncommitted`.",
+    LAST_STABLE_OFFSET: "The end of what could be read with `read_committed`.",
     LOG_START_OFFSET: "The first offset of the log.",
     LOG_END_OFFSET: "The end of the log, which consumers may not read yet.",
 }
@@ -56,6 +65,11 @@ class FetchQuery(NamedTuple):
     """0: read no records, only return the offsets of the log."""
     min_bytes: int
     timeout_ms: int
+    isolation: Isolation
+
+    @property
+    def committed_only(self) -> bool:
+        return self.isolation == READ_COMMITTED
 
 
 class Batches(NamedTuple):
@@ -68,14 +82,27 @@ class Batches(NamedTuple):
     log_start_offset: int
     log_end_offset: int
     leader: Broker
+    last_stable_offset: int
+    committed_only: bool
+
+    @property
+    def end_offset(self) -> int:
+        """The end of what this reader can read now."""
+        return self.last_stable_offset if self.committed_only else self.high_watermark
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether the reader gets further, if only past markers or aborted records."""
+        return self.next_offset > self.start_offset
 
     def headers(self, context: Context) -> dict[str, str]:
         return {
             **leader_headers(context, self.leader),
             NEXT_OFFSET: str(self.next_offset),
-            UP_TO_DATE: "true" if self.next_offset >= self.high_watermark else "false",
+            UP_TO_DATE: "true" if self.next_offset >= self.end_offset else "false",
             START_OFFSET: str(self.start_offset),
             HIGH_WATERMARK: str(self.high_watermark),
+            LAST_STABLE_OFFSET: str(self.last_stable_offset),
             LOG_START_OFFSET: str(self.log_start_offset),
             LOG_END_OFFSET: str(self.log_end_offset),
         }
@@ -99,7 +126,12 @@ async def fetch_batches(
     answer_by_s = now_s() + wanted.timeout_ms / 1000 + grace_s if answer_by_s is None else answer_by_s
 
     async def locally(replica: Replica, leader: Broker) -> Batches:
-        return await _fetch_locally(context, replica, in_time(), leader)
+        try:
+            return await _fetch_locally(context, replica, in_time(), leader)
+        except OffsetOutOfRangeError as refused:
+            if wanted.committed_only:  # a reader that goes on there must not miss a part of an open transaction
+                refused.latest = replica.last_stable_offset
+            raise
 
     async def remotely(leader: Broker) -> Batches:
         left_s = max(answer_by_s - now_s(), ATTEMPT_S_MIN)
@@ -113,14 +145,14 @@ async def fetch_batches(
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=answer_by_s - now_s())
 
 
-def latest_offset(replica: Replica) -> int:
+def latest_offset(replica: Replica, *, committed_only: bool) -> int:
     """Return the next offset that will be readable; raises OFFSET_NOT_AVAILABLE shortly after an election (KIP-207).
 
     The high watermark of a new leader may be below that of its predecessor; a client that took it for the latest offset
     would go back.
     """
     if replica.knows_high_watermark:
-        return replica.high_watermark
+        return replica.log.readable_end_offset(committed_only=committed_only)
     raise RefusedError(
         ErrorCode.OFFSET_NOT_AVAILABLE,
         f"the new leader of {replica.topic}-{replica.partition} does not know the latest offset yet: try again",
@@ -129,30 +161,25 @@ def latest_offset(replica: Replica) -> int:
 
 def start_of(replica: Replica, wanted: FetchQuery) -> int:
     if wanted.timestamp_ms is not None:
-        found = replica.offset_for_timestamp(wanted.timestamp_ms)
-        return latest_offset(replica) if found is None else found.offset
+        found = replica.offset_for_timestamp(wanted.timestamp_ms, committed_only=wanted.committed_only)
+        return latest_offset(replica, committed_only=wanted.committed_only) if found is None else found.offset
     if wanted.offset == EARLIEST:
         return replica.earliest_offset
     if wanted.offset == LATEST:
-        return latest_offset(replica)
+        return latest_offset(replica, committed_only=wanted.committed_only)
     assert isinstance(wanted.offset, int)
     return wanted.offset
 
 
 async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery, leader: Broker) -> Batches:
     start = start_of(replica, wanted)
-    max_bytes, min_bytes = wanted.max_bytes, wanted.min_bytes
-    if max_bytes == 0 or start >= replica.high_watermark:
+    if wanted.max_bytes == 0 or start >= replica.high_watermark:
         await own_syncs([replica], context.node.purgatory)
         start = start_of(replica, wanted)
-    if max_bytes == 0:
-        return _offsets_only(replica, start, leader)
-    fetched = await replica.fetch(start, max_bytes=max_bytes, min_bytes=min_bytes)
-    if wanted.timeout_ms > 0 and len(fetched.slice.data) < wanted.min_bytes:
-        waited = await context.poll(
-            replica.fetch(start, max_bytes=max_bytes, min_bytes=min_bytes, timeout_ms=wanted.timeout_ms)
-        )
-        fetched = fetched if waited is None else waited
+    if wanted.max_bytes == 0:
+        fetched = _offsets_only(replica, start)
+    else:
+        fetched = await _read_visible(context, replica, start, wanted)
     replica.counts.bytes_out += len(fetched.slice.data)
     return Batches(
         fetched.slice.data,
@@ -162,14 +189,47 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
         fetched.log_start_offset,
         fetched.log_end_offset,
         leader,
+        fetched.last_stable_offset,
+        wanted.committed_only,
     )
 
 
-def _offsets_only(replica: Replica, start: int, leader: Broker) -> Batches:
+async def _read_visible(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
+    now_s = asyncio.get_running_loop().time
+    deadline_s = now_s() + wanted.timeout_ms / 1000
+    step = wanted
+    while True:
+        fetched = await _read(context, replica, offset, step)
+        if not (fetched.slice.data and replica.log.producers.has_transactions):
+            return fetched
+        visible = visible_slice(fetched, max_bytes=wanted.max_bytes)
+        if not visible.data:
+            await asyncio.sleep(0)  # other requests come between
+        if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
+            return fetched._replace(slice=visible)
+        offset, left_ms = visible.next_offset, max(0, int((deadline_s - now_s()) * 1000))
+        step = wanted._replace(max_bytes=max(wanted.max_bytes, SKIP_BYTES), timeout_ms=left_ms)
+
+
+async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
+    fetch = partial(
+        replica.fetch,
+        offset,
+        max_bytes=wanted.max_bytes,
+        min_bytes=wanted.min_bytes,
+        committed_only=wanted.committed_only,
+    )
+    fetched = await fetch()
+    if wanted.timeout_ms > 0 and len(fetched.slice.data) < wanted.min_bytes:
+        return await context.poll(fetch(timeout_ms=wanted.timeout_ms)) or fetched
+    return fetched
+
+
+def _offsets_only(replica: Replica, start: int) -> Fetched:
     earliest, high_watermark, end = replica.earliest_offset, replica.high_watermark, replica.log.log_end_offset
     if not earliest <= start <= end:
         raise OffsetOutOfRangeError(start, earliest=earliest, latest=high_watermark)
-    return Batches(b"", start, start, high_watermark, earliest, end, leader)
+    return Fetched(LogSlice(b"", start, start), high_watermark, earliest, end, None, replica.last_stable_offset)
 
 
 async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
@@ -178,6 +238,7 @@ async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, ti
         "max_bytes": str(wanted.max_bytes),
         "min_bytes": str(wanted.min_bytes),
         "timeout": str(wanted.timeout_ms),
+        **forwarded_isolation(context.node.image, wanted.isolation),
     }
     if wanted.timestamp_ms is not None:
         query["timestamp"] = str(wanted.timestamp_ms)
@@ -194,6 +255,7 @@ async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, ti
     answer = await request
     try:
         start, following, high_watermark, earliest, end = [int(answer.headers[name]) for name in _NUMBERS]
+        stable = int(answer.headers.get(LAST_STABLE_OFFSET, high_watermark))  # a release without transactions has none
     except (KeyError, ValueError):
         raise ApiError(503, RETRIABLE, f"the fetch answer of broker {leader.broker_id} cannot be read") from None
-    return Batches(answer.body, start, following, high_watermark, earliest, end, leader)
+    return Batches(answer.body, start, following, high_watermark, earliest, end, leader, stable, wanted.committed_only)

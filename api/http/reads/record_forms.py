@@ -6,21 +6,25 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from api.http.protocol.errors import bad_request
-from api.http.reads.fetched_records import FORMATS, FetchedData, Form, as_auto, as_decoded
+from api.http.reads.fetched_records import FORMATS, DecodedForm, FetchedData, Form, as_auto
+from api.http.reads.group_records import decode_group_record
+from api.http.reads.transaction_records import decode_transaction_record
 from broker.groups.host import OFFSETS_TOPIC
+from broker.transactions.host import TRANSACTIONS_TOPIC
 from metadata.integers import MAX_INT32
 
 ReadFormat: TypeAlias = Literal["auto", "string", "json", "binary", "decoded"]
 ValueBytesField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 CHARACTER_BYTES_MAX: Final = 4
 """The longest character in UTF-8."""
+_DECODERS: Final = {OFFSETS_TOPIC: decode_group_record, TRANSACTIONS_TOPIC: decode_transaction_record}
 
 
 def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
     """Return how to write keys and values of this topic. `decoded` is `auto` where there is nothing to decode."""
     if name == "decoded":
-        if topic == OFFSETS_TOPIC:
-            return as_decoded
+        if topic in _DECODERS:
+            return DecodedForm(_DECODERS[topic])
         form: Form = as_auto
     else:
         form = FORMATS[name]

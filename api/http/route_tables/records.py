@@ -2,12 +2,13 @@
 
 from typing import Any, Final
 
-from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRITE_TOPIC
+from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRITE_ATOMICALLY, WRITE_TOPIC
 from api.http.access.quotas import READS, WRITES
+from api.http.atomic import atomic_batches, bodies
 from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH
 from api.http.reads import consume, fetch, fetched_records
 from api.http.reads.fetching import ABOUT_FETCH
-from api.http.routing.path_templates import PARTITION, TOPIC
+from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
 from api.http.streams import events, stream
@@ -46,7 +47,7 @@ _STREAM: Final = fetched_records.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
-    return [*_writes(), *_reads(), *_streams(), *_log_bounds()]
+    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), *_log_bounds()]
 
 
 def _writes() -> list[Route]:
@@ -102,6 +103,29 @@ def _writes() -> list[Route]:
             quota=WRITES,
         ),
     ]
+
+
+def _atomic_batch() -> Route:
+    return Route(
+        "POST",
+        CLUSTER + "/records:batch",
+        atomic_batches.post_atomic_batch,
+        needs=WRITE_ATOMICALLY,
+        name="produceRecordsAtomically",
+        summary="Write records to any topics, all or none.",
+        about="With `writer` and `sequence`, or with the `offsets` of a consumer instance, a repeat writes nothing.",
+        query=bodies.AtomicQuery,
+        body=bodies.AtomicBatchRequest,
+        example={"atomic": True, "entries": [{"topic_name": "orders", **_RECORD}]},
+        answers={200: bodies.AtomicBatchResponse},
+        errors={
+            404: "a topic, a partition or the consumer instance does not exist",
+            409: "the `sequence` is used up, `from` is not the committed offset, or the instance has lost a partition",
+            413: _PRODUCE_ERRORS[413],
+            422: "the body has no records, or too many records or partitions",
+        },
+        quota=WRITES,
+    )
 
 
 def _reads() -> list[Route]:

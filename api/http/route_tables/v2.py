@@ -18,6 +18,7 @@ from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, PLAIN_V1,
 from api.http.reads import fetch
 from api.http.reads.fetched_records import BinaryFetchedRecordV2, JsonFetchedRecordV2, PackedFetchedRecord
 from api.http.reads.fetching import ABOUT_FETCH
+from api.http.reads.isolation import IsolationQuery
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
 from api.http.writes import producing
@@ -83,6 +84,7 @@ def _topics() -> list[Route]:
             needs=DESCRIBE_TOPIC,
             name="getPartitionOffsetsV2",
             summary="Return the first and the next offset of a partition.",
+            query=IsolationQuery,
             answers={200: in_v2(v2_topics.PartitionOffsetsV2)},
             answer_headers=ABOUT_LEADER,
         ),

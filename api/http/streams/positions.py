@@ -15,6 +15,7 @@ from api.http.reads.fetch import parse_offset
 from api.http.reads.fetching import EARLIEST, LATEST, FetchQuery, fetch_batches
 
 if TYPE_CHECKING:
+    from api.http.reads.isolation import Isolation
     from api.http.routing.context import Context
     from metadata.image import Topic
 
@@ -61,7 +62,13 @@ def parse_offsets(text: str, partitions: list[int], *, name: str, may_lack: bool
 
 
 async def find_offsets(
-    context: Context, topic: Topic, offsets: Offsets, *, timestamp_ms: int | None, is_resumed: bool
+    context: Context,
+    topic: Topic,
+    offsets: Offsets,
+    isolation: Isolation,
+    *,
+    timestamp_ms: int | None,
+    is_resumed: bool,
 ) -> Offsets:
     """Return the offsets as numbers, where the leaders answer; the others are asked again later.
 
@@ -72,7 +79,9 @@ async def find_offsets(
     errors: list[ApiError] = []
     partitions = list(offsets)
     answer_by_s = asyncio.get_running_loop().time() + ANSWER_S
-    find = partial(_find, context, topic, answer_by_s=answer_by_s, timestamp_ms=timestamp_ms)
+    find = partial(
+        _find, context, topic, answer_by_s=answer_by_s, query=FetchQuery(None, timestamp_ms, 0, 0, 0, isolation)
+    )
     for start in range(0, len(partitions), AT_ONCE):
         some = partitions[start : start + AT_ONCE]
         for at, outcome in zip(some, await asyncio.gather(*(find(at, offsets[at]) for at in some)), strict=True):
@@ -88,9 +97,10 @@ async def find_offsets(
 
 
 async def _find(
-    context: Context, topic: Topic, partition: int, offset: int | str, *, answer_by_s: float, timestamp_ms: int | None
+    context: Context, topic: Topic, partition: int, offset: int | str, *, answer_by_s: float, query: FetchQuery
 ) -> int | ApiError:
-    query = FetchQuery(None if timestamp_ms is not None else offset, timestamp_ms, 0, 0, 0)
+    if query.timestamp_ms is None:
+        query = query._replace(offset=offset)
     try:
         found = await fetch_batches(context, topic, partition, query, may_forward=True, answer_by_s=answer_by_s)
     except ApiError as error:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from api.http.reads.fetching import Batches
+    from api.http.reads.isolation import Isolation
     from api.http.routing.context import Context
     from api.http.streams.positions import Offsets
     from api.http.streams.tails import Tails
@@ -46,13 +47,16 @@ class Gap(NamedTuple):
 
 
 class StreamReader:
-    def __init__(self, context: Context, tails: Tails, topic: Topic, offsets: Offsets, *, grows: bool) -> None:
+    def __init__(
+        self, context: Context, tails: Tails, topic: Topic, offsets: Offsets, *, isolation: Isolation, grows: bool
+    ) -> None:
         self.offsets = offsets
         """Where to read on; the stream sets them after it has sent the records."""
-        self.high_watermarks: dict[int, int] = {}
+        self.end_offsets: dict[int, int] = {}
         self._context = context
         self._tails = tails
         self._topic = topic
+        self._isolation: Isolation = isolation
         self._grows = grows
         self._unread = dict.fromkeys(offsets)
         """The partitions that may have records; the first is read next."""
@@ -74,8 +78,8 @@ class StreamReader:
                     return gap
                 continue
             self._failures.pop(at, None)
-            self.high_watermarks[at] = batches.high_watermark
-            if batches.next_offset > batches.start_offset:
+            self.end_offsets[at] = batches.end_offset
+            if batches.has_moved:
                 self._unread[at] = None
                 return Piece(at, batches)
             self.offsets[at] = batches.start_offset
@@ -131,15 +135,15 @@ class StreamReader:
     async def _fetch(self, at: int, max_bytes: int) -> Batches:
         offset = self.offsets[at]
         if isinstance(offset, int):
-            recent = self._tails.recent(Tail(self._topic.topic_id, at, offset))
+            recent = self._tails.recent(Tail(self._topic.topic_id, at, offset, self._isolation))
             if recent is not None:
                 return recent
-        query = FetchQuery(offset, None, max_bytes, 1, 0)
+        query = FetchQuery(offset, None, max_bytes, 1, 0, self._isolation)
         answer_by_s = asyncio.get_running_loop().time() + FETCH_S
         return await fetch_batches(self._context, self._topic, at, query, may_forward=True, answer_by_s=answer_by_s)
 
     def _watch(self, at: int, offset: int) -> None:
-        tail, on_change = Tail(self._topic.topic_id, at, offset), partial(self._on_change, at)
+        tail, on_change = Tail(self._topic.topic_id, at, offset, self._isolation), partial(self._on_change, at)
         self._watched[at] = tail, on_change
         self._tails.watch(self._topic, tail, on_change)
 

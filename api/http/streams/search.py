@@ -153,7 +153,7 @@ async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter, turns
         if work_bytes > WORK_BYTES_MAX:
             work_bytes = 0
             await asyncio.sleep(0)
-        if not batch.is_control and await _may_match(batch, wanted):
+        if await _may_match(batch, wanted):
             found.append(batch)
     return found
 

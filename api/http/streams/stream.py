@@ -19,7 +19,6 @@ from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
-from api.http.protocol.query import Query
 from api.http.reads.fetched_records import (
     Form,
     RecordRuns,
@@ -28,6 +27,7 @@ from api.http.reads.fetched_records import (
     records_v3,
 )
 from api.http.reads.fetching import LATEST
+from api.http.reads.isolation import IsolationQuery
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
@@ -53,7 +53,7 @@ FINISHED: Final = "finished"
 DRAINING: Final = "node stops"
 
 
-class StreamQuery(Query):
+class StreamQuery(IsolationQuery):
     offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]+)(,(earliest|latest|[0-9]+))*$")] | None = None
     """Start at `latest` (the default), at `earliest`, or at one offset for each partition, as in `6,0`."""
     timestamp: TimestampField | None = None
@@ -105,14 +105,16 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
         wanted=RecordFilter.parse(contains=query.contains, key=query.key, json=query.json),
     )
     is_resumed = bool(request.headers.get(LAST_EVENT_ID))
-    offsets = await find_offsets(context, topic, offsets, timestamp_ms=timestamp_ms, is_resumed=is_resumed)
+    offsets = await find_offsets(
+        context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
+    )
     answer = web.StreamResponse(
         headers={"Content-Type": media_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
     )
     answer.force_close()  # whatever interrupts a stream, nothing can follow it on its connection
     await answer.prepare(request)
     if request.method != "HEAD":
-        reader = StreamReader(context, request.app[TAILS], topic, offsets, grows=is_whole)
+        reader = StreamReader(context, request.app[TAILS], topic, offsets, isolation=query.isolation, grows=is_whole)
         await RecordStream(request, answer, reader, topic, options).run()
     await answer.write_eof()
     return answer
@@ -257,7 +259,7 @@ class RecordStream:
 
     def _progress(self) -> dict[str, int]:
         offsets = self._reader.offsets
-        ends = self._reader.high_watermarks.items()
+        ends = self._reader.end_offsets.items()
         left = sum(max(end - offset, 0) for at, end in ends if isinstance(offset := offsets[at], int))
         return {"searched_records": self._searched_records, "remaining_records": left}
 

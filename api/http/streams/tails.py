@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from api.http.reads.fetching import Batches
+    from api.http.reads.isolation import Isolation
     from api.http.routing.context import Context
     from metadata.image import Topic
 
@@ -47,6 +48,7 @@ class Tail(NamedTuple):
     topic_id: UUID
     partition: int
     offset: int
+    isolation: Isolation
 
 
 class _Wait:
@@ -119,7 +121,7 @@ class Tails:
             wait_ms = WAIT_MS
             if is_remote:
                 wait_ms = SHORT_WAIT_MS if self._remote_turns.locked() else REMOTE_WAIT_MS
-            query = FetchQuery(tail.offset, None, PIECE_BYTES, 1, wait_ms)
+            query = FetchQuery(tail.offset, None, PIECE_BYTES, 1, wait_ms, tail.isolation)
             return await fetch_batches(self._context, topic, tail.partition, query, may_forward=True)
 
     def _keep(self, tail: Tail, found: Batches) -> None:

@@ -38,7 +38,11 @@ class PartitionData(Resource, tag="KafkaPartition"):
     log_start_offset: int | None
     high_watermark: int | None
     """Consumers can read the records below it; null also while a new leader does not know it yet."""
+    last_stable_offset: int | None
+    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
     log_end_offset: int | None
+    has_transactions: bool | None
+    """Whether transactions have written here: their markers and aborted records use up offsets."""
     size_bytes: int | None
     followers: list[FollowerState] | None
     leader: Relationship | None
@@ -126,6 +130,8 @@ def partition_resource(
         is_under_min_isr=condition.is_under_min_isr,
         is_preferred_leader=condition.is_preferred_leader,
         **offsets_of(state),
+        last_stable_offset=None if state is None else state.last_stable_offset,
+        has_transactions=None if state is None else state.has_transactions,
         size_bytes=None if state is None else state.size_bytes,
         followers=None if state is None else state.followers,
         leader=None if leader_id is None else links.relationship(f"{path}/replicas/{leader_id}"),

@@ -52,6 +52,12 @@ class PartitionState(Struct):
     log_end_offset: int
     size_bytes: int
     followers: list[FollowerState]
+    last_stable_offset: int | None = None
+    has_transactions: bool = False
+
+    def __post_init__(self) -> None:
+        if self.last_stable_offset is None or self.high_watermark is None:  # a release without transactions sends none
+            self.last_stable_offset = self.high_watermark
 
 
 class _Answer(Struct):
@@ -113,6 +119,8 @@ def _local_state(topic: Topic, partition: int, replica: Replica) -> PartitionSta
         log.log_end_offset,
         log.size_bytes,
         followers_of(replica),
+        replica.last_stable_offset,
+        log.producers.has_transactions,
     )
 
 

@@ -9,9 +9,10 @@ from msgspec import UNSET, UnsetType
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
-from api.http.protocol.query import Query, parse_integer
+from api.http.protocol.query import parse_integer
 from api.http.protocol.replies import json_reply
 from api.http.reads.fetching import latest_offset
+from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, forwarded_isolation
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.leading import Target, at_leader
@@ -34,7 +35,7 @@ from metadata.image import Broker, Topic
 BOTH_OFFSETS: Final = "earliest_and_latest"
 
 
-class OffsetQuery(Query):
+class OffsetQuery(IsolationQuery):
     timestamp: TimestampField | None = None
     """Also return the first offset from this time on, in milliseconds since the epoch."""
     redirect: bool = False
@@ -134,7 +135,7 @@ async def get_offset(request: web.Request) -> web.Response:
     query = query_of(request, OffsetQuery)
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
-    found, leader = await offsets_body(request, topic, partition, query.timestamp)
+    found, leader = await offsets_body(request, topic, partition, query.timestamp, query.isolation)
     answer = found if is_forwarded(request) else _offsets_resource(Links(request), found)  # links are for clients
     return json_reply(answer, headers=leader_headers(context, leader))
 
@@ -155,24 +156,33 @@ def _offsets_resource(links: Links, found: dict[str, Any]) -> PartitionWithOffse
 
 
 async def offsets_body(
-    request: web.Request, topic: Topic, partition: int, timestamp_ms: int | None
+    request: web.Request, topic: Topic, partition: int, timestamp_ms: int | None, isolation: Isolation
 ) -> tuple[dict[str, Any], Broker]:
     """Return the offsets for a client's request, and the leader that reported them."""
     may_forward = not is_forwarded(request)
-    return await offsets_at_leader(context_of(request), topic, partition, timestamp_ms, may_forward=may_forward)
+    return await offsets_at_leader(
+        context_of(request), topic, partition, timestamp_ms, isolation=isolation, may_forward=may_forward
+    )
 
 
 async def offsets_at_leader(
-    context: Context, topic: Topic, partition: int, timestamp_ms: int | None = None, *, may_forward: bool = True
+    context: Context,
+    topic: Topic,
+    partition: int,
+    timestamp_ms: int | None = None,
+    *,
+    isolation: Isolation = READ_COMMITTED,
+    may_forward: bool = True,
 ) -> tuple[dict[str, Any], Broker]:
     """Return the offsets as the partition's leader reports them, and that leader."""
 
     async def locally(replica: Replica, leader: Broker) -> tuple[dict[str, Any], Broker]:
         await own_syncs([replica], context.node.purgatory)
-        return _offsets_of(replica, topic, partition, timestamp_ms), leader
+        return _offsets_of(replica, topic, partition, timestamp_ms, committed_only=isolation == READ_COMMITTED), leader
 
     async def remotely(leader: Broker) -> tuple[dict[str, Any], Broker]:
         query = {} if timestamp_ms is None else {"timestamp": str(timestamp_ms)}
+        query |= forwarded_isolation(context.node.image, isolation)
         path = f"/topics/{topic.name}/partitions/{partition}/offset"
         timeout_s = context.settings.fetch_timeout_s
         answer = await context.forwarder.get(leader, path, query=query, topic_id=topic.topic_id, timeout_s=timeout_s)
@@ -182,16 +192,18 @@ async def offsets_at_leader(
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=context.settings.fetch_timeout_s)
 
 
-def _offsets_of(replica: Replica, topic: Topic, partition: int, timestamp_ms: int | None) -> dict[str, Any]:
+def _offsets_of(
+    replica: Replica, topic: Topic, partition: int, timestamp_ms: int | None, *, committed_only: bool
+) -> dict[str, Any]:
     answer: dict[str, Any] = {
         "topic_name": topic.name,
         "partition_id": partition,
         "earliest_offset": replica.earliest_offset,
-        "latest_offset": latest_offset(replica),
+        "latest_offset": latest_offset(replica, committed_only=committed_only),
         "leader_epoch": replica.leader_epoch,
     }
     if timestamp_ms is not None:
-        found = replica.offset_for_timestamp(timestamp_ms)
-        answer["offset"] = latest_offset(replica) if found is None else found.offset
+        found = replica.offset_for_timestamp(timestamp_ms, committed_only=committed_only)
+        answer["offset"] = answer["latest_offset"] if found is None else found.offset
         answer["timestamp"] = None if found is None else found.timestamp_ms
     return answer

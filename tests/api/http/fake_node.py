@@ -64,13 +64,17 @@ class FakeLog:
         self.batches: list[bytes] = []
         self.log_start_offset = 0
         self.log_end_offset = 0
-        self.producers = ProducerState()
+        state = ProducerState()
+        self.producers = SimpleNamespace(check=state.check, learn=state.learn, has_transactions=False)
         self.led_since = 0
         """Where the leader's epoch began; the high watermark is known from there on."""
         self.followers = ()
         self.damaged: tuple[int, int] | None = None
         """The first offset that the disk lost, and the one to read on from."""
         self.grown = asyncio.Condition()
+
+    def readable_end_offset(self, **_isolation) -> int:
+        return self.log_end_offset
 
     @property
     def size_bytes(self) -> int:
@@ -94,6 +98,8 @@ class FakeReplica:
     @property
     def high_watermark(self) -> int:
         return self.log.log_end_offset
+
+    last_stable_offset = high_watermark
 
     @property
     def knows_high_watermark(self) -> bool:
@@ -145,7 +151,9 @@ class FakeReplica:
             self.log.grown.notify_all()
         return AppendResult(base_offset, self.log.log_end_offset - 1, len(buffer), now_ms)
 
-    async def fetch(self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0) -> Fetched:
+    async def fetch(
+        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, **_isolation
+    ) -> Fetched:
         log = self.log
         if not log.log_start_offset <= offset <= log.log_end_offset:
             raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.log_end_offset)
@@ -157,7 +165,7 @@ class FakeReplica:
             except TimeoutError:
                 pass
             found = self._read(offset, max_bytes)
-        return Fetched(found, log.log_end_offset, log.log_start_offset, log.log_end_offset)
+        return Fetched(found, log.log_end_offset, log.log_start_offset, log.log_end_offset, None, log.log_end_offset)
 
     def _read(self, offset: int, max_bytes: int) -> LogSlice:
         data, following = b"", offset
@@ -175,7 +183,7 @@ class FakeReplica:
             following = batch.next_offset
         return LogSlice(data, offset, following)
 
-    def offset_for_timestamp(self, timestamp_ms: int) -> TimestampOffset | None:
+    def offset_for_timestamp(self, timestamp_ms: int, **_isolation) -> TimestampOffset | None:
         for raw in self.log.batches:
             for record in next(iterate_batches(raw)).records():
                 if record.timestamp_ms >= timestamp_ms:
@@ -220,6 +228,9 @@ class FakeNode:
         self.traffic = TrafficHistory(self.counts, SystemClock(), existing_topics=lambda: self.image.topic_ids)
         self.quorum = FakeQuorum()
         self.purgatory = None
+        self.is_in_service = True
+        self.calls = SimpleNamespace(incoming=SimpleNamespace(serve=lambda _call, _handler: None))
+        self.transactions = SimpleNamespace(has_topic=False)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []

@@ -1,0 +1,119 @@
+"""`POST /v3/clusters/{cluster_id}/records:batch`: write all entries or none, exactly once.
+
+The node that gets the request drives its transaction. Every error has an outcome (S15). With `writer` or `offsets` a
+503 never says `not_written`, since the request may be the repeat of one that has committed.
+"""
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from aiohttp import web
+
+from api.http.access.rights import client_rights
+from api.http.atomic.atomic_write import AtomicWrite
+from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, parse_batch
+from api.http.atomic.leader_calls import (
+    STABLE_WAIT_MS,
+    AppendInTransaction,
+    AwaitStable,
+    append_in_transaction,
+    await_stable,
+)
+from api.http.atomic.leaders import wait_until_stable
+from api.http.atomic.offsets import CommitConsumed, commit_consumed
+from api.http.atomic.receipts import successes_of
+from api.http.atomic.retries import Retries
+from api.http.atomic.transactional_ids import TransactionalIds
+from api.http.consumers.instances import Instances
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context, context_of
+from api.http.routing.declared_input import query_of
+from api.http.routing.paths import check_cluster
+from api.http.writes.producing import produce_route
+from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry
+from broker.errors import OutcomeUnknownError
+from broker.node import Node
+from broker.transactions.transaction import TransactionPartition
+from metadata.access.acls import ResourceType
+from wire.errors import RefusedError
+
+TRANSACTIONAL_IDS: Final = web.AppKey("transactional_ids", TransactionalIds)
+
+_LATE: Final = {
+    Outcome.NOT_WRITTEN: "this request could not commit the batch ({}): send it again",
+    Outcome.UNKNOWN: "the batch may or may not be committed ({}): a repeat is safe if it has writer or offsets",
+    Outcome.WRITTEN: "the batch is committed, but some partitions do not show it yet ({})",
+}
+
+
+def serve_calls(context: Context, instances: Instances) -> None:
+    """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
+    serve = context.node.calls.incoming.serve
+    serve(AppendInTransaction, partial(append_in_transaction, context.node))
+    serve(AwaitStable, partial(await_stable, context.node))
+    serve(CommitConsumed, partial(commit_consumed, context, instances))
+
+
+@produce_route
+async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
+    context = context_of(request)
+    check_cluster(context, request)
+    query = query_of(request, AtomicQuery)
+    body = await read_body(request, context.settings)
+    batch = parse_batch(body, entries_max=context.settings.batch_entries_max)
+    _check_rights(batch)
+    deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
+    retries = Retries(lambda: context.is_draining or request.transport is None or request.transport.is_closing())
+    write = AtomicWrite(context, request.app[TRANSACTIONAL_IDS], batch, client_rights().identity.principal, retries)
+    try:
+        async with asyncio.timeout_at(deadline_s):
+            receipt = await write.run(body_bytes=len(body), transaction_timeout_ms=query.transaction_timeout)
+    except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
+        raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
+    successes = successes_of(context, batch, receipt)
+    is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
+    is_repeat = write.outcome is not Outcome.WRITTEN
+    return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))
+
+
+def _check_rights(batch: AtomicBatch) -> None:
+    rights = client_rights()
+    rights.check(ResourceType.TOPIC, (entry.topic_name for entry in batch.entries))
+    if (offsets := batch.offsets) is not None:
+        rights.check_offsets(offsets.consumer_group_id, {one.topic_name for one in offsets.partitions})
+
+
+def _as_api_error(failure: Exception, batch: AtomicBatch, outcome: Outcome, reason: str) -> ApiError:
+    match failure:
+        case ApiError():
+            error = failure
+        case RefusedError():
+            error = from_refusal(failure)
+        case OutcomeUnknownError():
+            error = from_unknown_outcome(failure)
+        case _:
+            error = ApiError(503, RETRIABLE, _LATE[outcome].format(reason))
+    may_be_repeat = batch.writer is not None or batch.offsets is not None
+    is_in_doubt = may_be_repeat and error.status == 503 and outcome is Outcome.NOT_WRITTEN
+    error.outcome = Outcome.UNKNOWN if is_in_doubt else outcome
+    return error
+
+
+async def _wait_until_readable(
+    node: Node, successes: list[ProduceBatchResponseSuccessEntry], retries: Retries, deadline_s: float
+) -> bool:
+    """Wait for transactions that began earlier in the same partitions. The batch is committed, whatever fails here."""
+    last_offsets = {(one.topic_name, one.partition_id): one.offset for one in successes}
+    offsets = {
+        TransactionPartition(name, partition, topic.topic_id): offset
+        for (name, partition), offset in last_offsets.items()
+        if (topic := node.image.topic(name)) is not None
+    }
+    try:
+        async with asyncio.timeout_at(deadline_s), asyncio.timeout(STABLE_WAIT_MS / 1000):
+            return await wait_until_stable(node, offsets, retries)
+    except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError):
+        return False

@@ -1,0 +1,158 @@
+"""Drives one atomic batch through its transaction: offsets, partitions, records, decision, markers.
+
+An attempt that times out or is aborted is followed by another, until the request's deadline. Invariants:
+- T1: the commit is asked for only when the in-sync replicas have all records and offsets;
+- S15: `outcome` is `not_written` until then, and again only if the coordinator says that it has aborted;
+- a writer's receipt is compared after its earlier attempts are fenced, so that only one of them commits (T4).
+"""
+
+import asyncio
+from typing import Final
+
+import msgspec
+
+from api.http.atomic.bodies import AtomicBatch
+from api.http.atomic.leaders import append_all, wait_until_writable
+from api.http.atomic.offsets import CommitConsumed, send_offsets
+from api.http.atomic.plan import Plan, find_topics, make_plan
+from api.http.atomic.receipts import Receipt, find_repeat, identity_of
+from api.http.atomic.retries import Retries
+from api.http.atomic.transactional_ids import TransactionalId, TransactionalIds
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
+from api.http.routing.context import Context
+from api.http.routing.paths import check_partition
+from broker.producer import Producer
+from broker.transactions.calls import AddPartitions, EndTransaction
+from metadata.versions import check_transactions
+from wire.errors import ErrorCode, RefusedError
+
+_NEEDS_NEW_ATTEMPT: Final = frozenset(
+    {
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        ErrorCode.INVALID_TXN_STATE,
+        ErrorCode.PRODUCER_FENCED,
+        ErrorCode.TRANSACTION_ABORTABLE,
+        ErrorCode.DUPLICATE_SEQUENCE_NUMBER,  # this and the next: a new leader cannot say where all the batches are
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    }
+)
+
+
+class AtomicWrite:
+    """One request; `outcome` is right at any moment at which `run` fails or is cancelled."""
+
+    def __init__(
+        self, context: Context, ids: TransactionalIds, batch: AtomicBatch, principal: str, retries: Retries
+    ) -> None:
+        self.outcome = Outcome.NOT_WRITTEN
+        self._context = context
+        self._node = context.node
+        self._ids = ids
+        self._batch = batch
+        self._principal = principal
+        self._retries = retries
+        self._identity = identity_of(batch)
+        self._writer = None if batch.writer is None else ids.of_writer(batch.writer, principal)
+
+    async def run(self, *, body_bytes: int, transaction_timeout_ms: int) -> Receipt:
+        """Return the receipt when all markers are committed; of a repeat, which leaves `outcome`, the first one.
+
+        Raises ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
+        """
+        check_transactions(self._node.image)
+        transactions = self._node.transactions
+        if (receipt := await self._find_repeat()) is not None:
+            return receipt
+        plan = await make_plan(self._context, self._batch.entries, body_bytes=body_bytes)
+        await self._check_consumed_partitions()
+        if not transactions.has_topic:
+            await self._retries.run(transactions.make_topic)
+        timeout_ms = min(transaction_timeout_ms, transactions.settings.timeout_ms_max)
+        while True:
+            async with asyncio.timeout(self._context.settings.leader_wait_s):
+                await wait_until_writable(self._node, plan.batches, self._retries)
+            async with self._ids.use(self._writer, self._retries) as own:
+                if (receipt := await self._attempt(own, plan, timeout_ms)) is not None:
+                    return receipt
+            await self._retries.pause()
+
+    async def _find_repeat(self) -> Receipt | None:
+        """Look without fencing: a late copy of a request must not abort the writer's next batch."""
+        if self._writer is None or not self._node.transactions.has_topic:
+            return None
+        found = await self._writer.look_up(self._retries)
+        return None if found is None else find_repeat(found.receipt, self._identity)
+
+    async def _check_consumed_partitions(self) -> None:
+        ranges = [] if self._batch.offsets is None else self._batch.offsets.partitions
+        topics = await find_topics(self._context, (one.topic_name for one in ranges))
+        for one in ranges:
+            check_partition(topics[one.topic_name], one.partition_id)
+
+    async def _attempt(self, own: TransactionalId, plan: Plan, timeout_ms: int) -> Receipt | None:
+        """None: this transaction will never commit."""
+        earlier_reason = self._retries.reason
+        try:
+            async with asyncio.timeout(timeout_ms / 1000):
+                if (receipt := await self._initialize(own, timeout_ms)) is not None:
+                    return receipt
+                producer, own.is_busy = own.producer, True
+                assert producer is not None
+                receipt = await self._write(own, producer, plan)
+        except TimeoutError:
+            if self._retries.reason is earlier_reason:
+                self._retries.reason = f"an attempt took longer than transaction_timeout={timeout_ms} ms"
+            return None
+        except RefusedError as refused:
+            if refused.code not in _NEEDS_NEW_ATTEMPT:
+                raise
+            self._retries.reason = refused.message
+            return None
+        return receipt if await self._commit(own, producer, receipt) else None
+
+    async def _initialize(self, own: TransactionalId, timeout_ms: int) -> Receipt | None:
+        """Get a producer for the id; returns the receipt if another request has committed this batch meanwhile."""
+        if own is not self._writer:
+            if own.producer is None or own.timeout_ms != timeout_ms:
+                await own.initialize(timeout_ms, self._retries)
+            return None
+        try:
+            found = await own.initialize(timeout_ms, self._retries, expected=own.producer)
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.PRODUCER_FENCED:
+                raise
+            raise _overtaken_error() from None
+        return find_repeat(found.receipt, self._identity)
+
+    async def _write(self, own: TransactionalId, producer: Producer, plan: Plan) -> Receipt:
+        if (offsets := self._batch.offsets) is not None:  # first: after a refusal the topics get no marker either
+            await send_offsets(self._node, CommitConsumed(own.name, producer, self._principal, offsets), self._retries)
+        if plan.batches:
+            await own.ask(AddPartitions(own.name, producer, tuple(plan.batches)), self._retries)
+        placements = await append_all(self._node, own.name, producer, plan.batches, self._retries)
+        return Receipt(self._identity, plan.time_ms, plan.partitionings, placements)
+
+    async def _commit(self, own: TransactionalId, producer: Producer, receipt: Receipt) -> bool:
+        stored = None if self._identity is None else msgspec.msgpack.encode(receipt)
+        call = EndTransaction(
+            transactional_id=own.name, producer=producer, commits=True, raises_epoch=True, receipt=stored
+        )
+        self.outcome = Outcome.UNKNOWN
+        try:
+            following = await own.ask(call, self._retries)
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.INVALID_TXN_STATE:
+                raise _overtaken_error() if self._writer else ApiError(503, RETRIABLE, refused.message) from None
+            self.outcome, self._retries.reason = Outcome.NOT_WRITTEN, "the coordinator has aborted the transaction"
+            return False
+        self.outcome = Outcome.WRITTEN
+        await own.look_up(self._retries)
+        own.producer, own.is_busy = following, False
+        return True
+
+
+def _overtaken_error() -> ApiError:
+    return ApiError(
+        503, RETRIABLE, "another request of this writer has overtaken this one: send one at a time, and repeat this one"
+    )

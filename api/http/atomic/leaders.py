@@ -1,0 +1,103 @@
+"""Calls the leaders of an atomic batch's partitions side by side, and their successors after a failure."""
+
+import asyncio
+from collections.abc import Collection, Coroutine, Iterable, Mapping
+from typing import Any, Final, TypeVar
+
+from api.http.atomic.leader_calls import AppendFailure, AppendInTransaction, AwaitStable
+from api.http.atomic.receipts import Placement
+from api.http.atomic.retries import Retries
+from api.http.protocol.errors import topic_not_found
+from api.http.routing.context import now_ms
+from api.http.topics.partition_resources import condition_of
+from broker.node import Node
+from broker.producer import Producer
+from broker.transactions.batch_stamps import in_transaction
+from broker.transactions.host import RETRIABLE
+from broker.transactions.transaction import TransactionPartition
+from wire.errors import ErrorCode, RefusedError
+
+T = TypeVar("T")
+
+LEADER_RETRIABLE: Final = RETRIABLE | {
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.UNKNOWN_TOPIC_ID,  # this and the next two: the leader is starting, or its image is behind
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNSUPPORTED_VERSION,
+}
+
+
+async def wait_until_writable(node: Node, partitions: Collection[TransactionPartition], retries: Retries) -> None:
+    """Wait for leaders with enough replicas: a transaction could not even be aborted without them."""
+
+    async def check() -> None:
+        image, defaults = node.image, node.topic_defaults
+        _by_leader(node, partitions)
+        for one in partitions:
+            if condition_of(image, image.topics[one.topic_id], one.partition, defaults).is_under_min_isr:
+                reason = f"{one.topic}-{one.partition} has fewer in-sync replicas than min.insync.replicas"
+                raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
+
+    await retries.run(check, LEADER_RETRIABLE)
+
+
+async def append_all(
+    node: Node, name: str, producer: Producer, batches: Mapping[TransactionPartition, bytearray], retries: Retries
+) -> list[Placement]:
+    """Append in the transaction of the id `name`; returns the placements in the order of `batches`."""
+    placed: dict[TransactionPartition, Placement] = {}
+
+    async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
+        stamped = [(one, in_transaction(batches[one], producer)) for one in share]
+        outcomes = await node.calls.call(leader_id, AppendInTransaction(name, producer, now_ms(), stamped))
+        placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
+        for outcome in outcomes:
+            if isinstance(outcome, AppendFailure):
+                raise RefusedError(ErrorCode(outcome.code), outcome.message)
+
+    async def append_rest() -> None:
+        shares = _by_leader(node, [one for one in batches if one not in placed])
+        await _gather(append_at(leader_id, share) for leader_id, share in shares.items())
+
+    await retries.run(append_rest, LEADER_RETRIABLE)
+    return [placed[one] for one in batches]
+
+
+async def wait_until_stable(node: Node, offsets: Mapping[TransactionPartition, int], retries: Retries) -> bool:
+    """Return whether readers of committed records get these offsets."""
+
+    async def ask() -> list[bool]:
+        return await _gather(
+            node.calls.call(leader_id, AwaitStable([(one, offsets[one]) for one in share]))
+            for leader_id, share in _by_leader(node, offsets).items()
+        )
+
+    return all(await retries.run(ask, LEADER_RETRIABLE))
+
+
+def _by_leader(node: Node, partitions: Iterable[TransactionPartition]) -> dict[int, list[TransactionPartition]]:
+    image = node.image
+    shares: dict[int, list[TransactionPartition]] = {}
+    for one in partitions:
+        if image.partition(one.topic_id, one.partition) is None:
+            raise topic_not_found(one.topic)
+        leader = node.presumed_leader(image, image.topics[one.topic_id], one.partition)
+        if leader is None:
+            raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{one.topic}-{one.partition} has no leader")
+        shares.setdefault(leader.broker_id, []).append(one)
+    return shares
+
+
+async def _gather(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Raises the first error only when all calls have ended, so that a retry does not run beside them."""
+    results = []
+    for result in await asyncio.gather(*calls, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+        results.append(result)
+    return results

@@ -1,0 +1,210 @@
+"""The offsets of an atomic batch at the group's coordinator: a compare-and-set, pending until the marker (T5).
+
+Invariant: they are written only if no other commit of their partitions is under way, and each range begins at the
+committed offset, or after it with no record in between (markers, aborted and deleted records use up offsets). So of two
+batches for the same record one is refused. Without a committed offset the instance's first position stands for it.
+"""
+
+import asyncio
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from msgspec import Struct
+
+from api.http.atomic.bodies import ConsumedOffsets, ConsumedRange
+from api.http.atomic.retries import Retries
+from api.http.consumers.consumer_instance import AT_ONCE, OUT_OF_RANGE, ConsumerInstance
+from api.http.consumers.instances import Instances
+from api.http.protocol.errors import DAMAGED, ApiError, bad_request, topic_not_found
+from api.http.protocol.group_errors import OFFSET_MOVED, coordinator_error, instance_not_found
+from api.http.protocol.in_flight import count_request_bytes
+from api.http.reads.fetched_records import records_in
+from api.http.reads.fetching import FetchQuery, fetch_batches
+from api.http.routing.context import Context
+from broker.access.audit import REQUESTER
+from broker.access.identity import Identity, node_principal
+from broker.calls.messages import BrokerCall
+from broker.groups.classic.fencing import commit_error
+from broker.groups.coordinator import GroupCoordinator
+from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.node import Node
+from broker.producer import Producer
+from broker.transactions.calls import REPLICAS_WAIT_MS
+from broker.transactions.host import RETRIABLE
+from metadata.access.access_state import AccessControl
+from wire.errors import ErrorCode, RefusedError
+
+GAP_FETCH_BYTES: Final = 16 * 1024
+_RETRIABLE: Final = RETRIABLE | {
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.UNSTABLE_OFFSET_COMMIT,
+    ErrorCode.UNSUPPORTED_VERSION,  # the coordinator is starting
+}
+
+_Committed = dict[TopicPartition, int | None]
+
+
+class OffsetsRefusal(Struct, frozen=True):
+    """An `ApiError` for the client."""
+
+    status: int
+    error_code: int
+    message: str
+    details: dict[str, Any]
+
+
+class CommitConsumed(BrokerCall[OffsetsRefusal | None], frozen=True):
+    """Answered when the offsets are pending in the group's log."""
+
+    transactional_id: str
+    producer: Producer
+    principal: str
+    offsets: ConsumedOffsets
+
+
+async def send_offsets(node: Node, call: CommitConsumed, retries: Retries) -> None:
+    """Have the group's coordinator add the offsets to the transaction; raises its refusal."""
+    group_id = call.offsets.consumer_group_id
+    if not node.groups.has_topic:
+        raise instance_not_found(group_id, call.offsets.instance_id)
+    refusal = await retries.run(
+        lambda: node.calls.call(node.groups.coordinator_of(group_id).broker_id, call), _RETRIABLE
+    )
+    if refusal is not None:
+        raise ApiError(refusal.status, refusal.error_code, refusal.message, details=refusal.details)
+
+
+async def commit_consumed(context: Context, instances: Instances, asked: CommitConsumed) -> OffsetsRefusal | None:
+    """Answer the call, as the group's coordinator."""
+    instance = instances.find(asked.offsets.consumer_group_id, asked.offsets.instance_id)
+    if instance and instance.owner != asked.principal and context.node.authorizer.control is AccessControl.ON:
+        instance = None
+    try:
+        async with asyncio.timeout(REPLICAS_WAIT_MS / 1000):
+            await _compare_and_set(context, instances, instance, asked)
+    except TimeoutError:
+        raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the group's offsets were not written in time") from None
+    except ApiError as error:
+        if instance is not None and error.status == 409:  # the client drops the batch, and reads its records again
+            instance.rewind(_ranges_of(asked))
+        return OffsetsRefusal(error.status, error.error_code, error.message, error.details)
+    return None
+
+
+def _ranges_of(asked: CommitConsumed) -> dict[TopicPartition, ConsumedRange]:
+    return {TopicPartition(one.topic_name, one.partition_id): one for one in asked.offsets.partitions}
+
+
+async def _compare_and_set(
+    context: Context, instances: Instances, instance: ConsumerInstance | None, asked: CommitConsumed
+) -> None:
+    group_id, ranges = asked.offsets.consumer_group_id, _ranges_of(asked)
+    shard = context.node.groups.shard(group_id)
+    if shard.replica.log.has_open_transaction(*asked.producer):  # it would wait for its own offsets
+        raise RefusedError(ErrorCode.TRANSACTION_ABORTABLE, "the outcome of writing the group's offsets is unknown")
+    if instance is not None and instance.settings.auto_commit:
+        raise bad_request(
+            f"instance {instance.instance_id!r} commits by itself, also records whose batch has failed: create one"
+            " without auto.commit.enable"
+        )
+    committed = _stable_offsets(shard.core, group_id, ranges)
+    for one, offset in committed.items():  # first, so that a repeat learns its outcome when the instance is gone
+        if offset is not None and offset > ranges[one].start:
+            raise _moved_error(ranges[one], f"the group has committed offset {offset}", committed)
+    if instance is None:
+        raise instance_not_found(group_id, asked.offsets.instance_id)
+    with instances.keep(instance):
+        await _check_owner(shard.core, instance, ranges)
+        await _check_nothing_skipped(context, instance, ranges, committed)
+        await _write(context.node, instance, asked, committed)
+
+
+def _stable_offsets(core: GroupCoordinator, group_id: str, partitions: Collection[TopicPartition]) -> _Committed:
+    offsets, changing = core.offsets_of(group_id), core.changing_partitions(group_id)
+    if any(one in changing for one in partitions):
+        raise _unstable_error(group_id)
+    return {one: None if (found := offsets.get(one)) is None else found.offset for one in partitions}
+
+
+async def _check_owner(core: GroupCoordinator, instance: ConsumerInstance, ranges: Collection[TopicPartition]) -> None:
+    if not await instance.wait_until_assigned(0):
+        raise RefusedError(ErrorCode.REBALANCE_IN_PROGRESS, f"group {instance.group_id!r} is rebalancing")
+    instance.check_owned(ranges)
+    group = core.existing_group(instance.group_id)
+    if group is not None and not instance.topics and (code := commit_error(group, "", None, -1)):
+        raise coordinator_error(code, instance.group_id, members_count=len(group.members))
+
+
+async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, committed: _Committed) -> None:
+    ends = {one: consumed.end for one, consumed in _ranges_of(asked).items()}
+
+    def precondition(core: GroupCoordinator) -> None:
+        instance.check()
+        if _stable_offsets(core, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():
+            raise _unstable_error(instance.group_id)
+        for one in ends:
+            if node.image.topic(one.topic) is None:  # a new topic of its name would inherit the offset (S17)
+                raise topic_not_found(one.topic)
+        instance.on_pending_commit(ends)
+
+    commit = instance.commit_of({one: CommittedOffset(end) for one, end in ends.items()})
+    codes = await node.participant.commit_offsets(
+        asked.transactional_id, asked.producer, commit, adds=True, precondition=precondition
+    )
+    for code in filter(None, codes.values()):
+        if code is ErrorCode.INVALID_COMMIT_OFFSET_SIZE:
+            raise coordinator_error(code, instance.group_id)
+        raise RefusedError(code, f"the group's coordinator has not taken the offsets ({code.name})")
+
+
+async def _check_nothing_skipped(
+    context: Context, instance: ConsumerInstance, ranges: Mapping[TopicPartition, ConsumedRange], committed: _Committed
+) -> None:
+    starts = {one: instance.first_positions.get(one) if at is None else at for one, at in committed.items()}
+    gaps = [(ranges[one], at) for one, at in starts.items() if at is not None and at < ranges[one].start]
+    for first in range(0, len(gaps), AT_ONCE):
+        some = gaps[first : first + AT_ONCE]
+        found = await asyncio.gather(*(_find_skipped(context, instance, *gap) for gap in some))
+        for (consumed, _), skipped in zip(some, found, strict=True):
+            if skipped is not None:
+                raise _moved_error(consumed, f"the group has not consumed offset {skipped}", committed)
+
+
+async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: ConsumedRange, at: int) -> int | None:
+    """Return the first offset from `at` on and before the range that has or may get a record. Needs its own task."""
+    if (topic := context.node.image.topic(consumed.topic_name)) is None:
+        raise topic_not_found(consumed.topic_name)
+    REQUESTER.set(Identity(node_principal(context.node.broker_id), "", is_node=True))
+    count_request_bytes(context.in_flight)
+    while at < consumed.start:
+        query = FetchQuery(at, None, GAP_FETCH_BYTES, 1, 0, instance.settings.isolation)
+        try:
+            batches = await fetch_batches(context, topic, consumed.partition_id, query, may_forward=True)
+            runs, following = records_in(batches, max_records=1)
+        except ApiError as error:
+            if error.status != OUT_OF_RANGE and error.error_code != DAMAGED:
+                raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, error.message) from None
+            runs, following = [], error.details.get("earliest_offset", at)
+        if runs:
+            offset = runs[0][1][0].offset
+            return offset if offset < consumed.start else None
+        if following <= at:
+            return at
+        at = following
+    return None
+
+
+def _unstable_error(group_id: str) -> RefusedError:
+    return RefusedError(ErrorCode.UNSTABLE_OFFSET_COMMIT, f"another commit of group {group_id!r} is under way")
+
+
+def _moved_error(consumed: ConsumedRange, reason: str, committed: _Committed) -> ApiError:
+    message = (
+        f"from is {consumed.start} for partition {consumed.partition_id} of topic {consumed.topic_name!r}, but"
+        f" {reason}: drop this batch and poll again; the instance goes on at the committed offsets"
+    )
+    offsets = [{"topic_name": one.topic, "partition_id": one.partition, "offset": at} for one, at in committed.items()]
+    return ApiError(409, OFFSET_MOVED, message, details={"offsets": offsets})

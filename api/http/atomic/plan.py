@@ -1,0 +1,117 @@
+"""Turns the entries of an atomic batch into record batches by partition.
+
+Invariant: what a leader would refuse for its content is refused here, before anything is written.
+"""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from api.batch_checks import check_if_long
+from api.http.atomic.bodies import PARTITIONS_MAX, AtomicEntry
+from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal, topic_not_found
+from api.http.protocol.in_flight import request_bytes
+from api.http.routing.context import Context, now_ms
+from api.http.routing.paths import WAIT_S, check_partition
+from api.http.writes.appending import build_batches
+from api.http.writes.records_v3 import fields_of
+from broker.groups.offsets import TopicPartition
+from broker.transactions.transaction import TransactionPartition
+from logstore.append_rules import check_append
+from logstore.log_config import LogConfig
+from metadata.image import Topic
+from metadata.topic_names import check_name, check_not_internal
+from wire.errors import RefusedError
+from wire.partitioner import partitions_for_keys
+from wire.record_batch import RecordFields
+
+
+class Partitioning(NamedTuple):
+    """What decides the partitions of a topic's entries that name none."""
+
+    partitions_count: int
+    unkeyed_partition: int
+
+
+class Plan(NamedTuple):
+    time_ms: int
+    """The timestamp of entries that have none."""
+    partitionings: list[Partitioning]
+    """By topic, in the order of their first entries."""
+    batches: dict[TransactionPartition, bytearray]
+    """In the order of `entries_by_partition`."""
+
+
+async def find_topics(context: Context, names: Iterable[str]) -> dict[str, Topic]:
+    """Return the topics by name; waits a moment for one that another node has just created."""
+    now_s = asyncio.get_running_loop().time
+    deadline_s = now_s() + context.settings.unknown_topic_wait_s
+    found = {}
+    for name in dict.fromkeys(names):
+        check_name(name)
+        while (topic := context.node.image.topic(name)) is None:
+            if now_s() >= deadline_s:
+                raise topic_not_found(name)
+            await asyncio.sleep(WAIT_S)
+        found[name] = topic
+    return found
+
+
+async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_bytes: int) -> Plan:
+    """Raises ApiError or RefusedError."""
+    names = dict.fromkeys(entry.topic_name for entry in entries)
+    for name in names:
+        check_not_internal(name, "write to")
+    topics = await find_topics(context, names)
+    plan = Plan(now_ms(), [], {})
+    for topic in topics.values():
+        unkeyed = context.partition_choice.next_partition(context.node.image, topic)
+        plan.partitionings.append(Partitioning(len(topic.partitions), unkeyed))
+    records = fields_of(entries, plan.time_ms)
+    shares = entries_by_partition(entries, records, plan.partitionings)
+    if len(shares) > PARTITIONS_MAX:
+        message = f"the entries are for {len(shares)} partitions, at most {PARTITIONS_MAX} are allowed: send fewer"
+        raise ApiError(422, BATCH, message)
+    for (name, partition), indexes in shares.items():
+        topic = topics[name]
+        check_partition(topic, partition)
+        try:
+            batches = await _build(context, topic, [records[index] for index in indexes], body_bytes)
+        except ApiError as error:
+            error.details |= {"topic": name, "partition": partition}
+            for invalid in error.details.get(RECORD_ERRORS, ()):
+                invalid["index"] = indexes[invalid["index"]]
+            raise
+        request_bytes().change_body(2 * len(batches))  # with the copy that goes to the leader
+        plan.batches[TransactionPartition(name, partition, topic.topic_id)] = batches
+    return plan
+
+
+def entries_by_partition(
+    entries: Sequence[AtomicEntry], records: Sequence[RecordFields], partitionings: Sequence[Partitioning]
+) -> dict[TopicPartition, list[int]]:
+    """Return the indexes of each partition's entries. Stored receipts rely on the order of the result."""
+    by_topic: dict[str, list[int]] = {}
+    for index, entry in enumerate(entries):
+        by_topic.setdefault(entry.topic_name, []).append(index)
+    shares: dict[TopicPartition, list[int]] = {}
+    for (name, indexes), (count, unkeyed) in zip(by_topic.items(), partitionings, strict=True):
+        choices = [(entries[index].named_partition, records[index][0]) for index in indexes]
+        by_key = iter(partitions_for_keys([key for named, key in choices if named is None and key is not None], count))
+        for index, (named, key) in zip(indexes, choices, strict=True):
+            partition = named if named is not None else unkeyed if key is None else next(by_key)
+            shares.setdefault(TopicPartition(name, partition), []).append(index)
+    return shares
+
+
+async def _build(context: Context, topic: Topic, records: list[RecordFields], body_bytes: int) -> bytearray:
+    config = LogConfig.from_topic_configs({**context.node.topic_defaults, **topic.configs})
+    try:
+        batches = build_batches(context, topic, records, records_bytes_max=body_bytes)
+        checked = await check_if_long(batches, config, now_ms=now_ms())
+        _, fault = checked or check_append(batches, config, now_ms=now_ms())
+    except RefusedError as refused:
+        raise from_refusal(refused) from None
+    if fault is not None:
+        raise from_refusal(fault)
+    return batches

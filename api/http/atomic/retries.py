@@ -1,0 +1,41 @@
+"""Repeats the steps of a transaction while leaders and coordinators change; the caller sets the deadline."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from typing import Final, TypeVar
+
+from broker.errors import OutcomeUnknownError
+from broker.transactions.host import RETRIABLE
+from wire.errors import ErrorCode, RefusedError
+
+T = TypeVar("T")
+
+FIRST_PAUSE_S: Final = 0.005
+PAUSE_S_MAX: Final = 0.2
+
+
+class Retries:
+    """Those of one request. Raises TimeoutError instead of a pause once `should_give_up` is true."""
+
+    def __init__(self, should_give_up: Callable[[], bool]) -> None:
+        self.should_give_up = should_give_up
+        self.reason = "the brokers have not answered yet"
+        """Why the last step failed."""
+        self._pause_s = FIRST_PAUSE_S
+
+    async def run(self, step: Callable[[], Awaitable[T]], retriable: Collection[ErrorCode] = RETRIABLE) -> T:
+        """Return the step's result, or raise its first error that is not `retriable`."""
+        while True:
+            try:
+                return await step()
+            except (RefusedError, OutcomeUnknownError) as error:
+                if error.code not in retriable:
+                    raise
+                self.reason = error.message
+            await self.pause()
+
+    async def pause(self) -> None:
+        if self.should_give_up():
+            raise TimeoutError
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(1.5 * self._pause_s, PAUSE_S_MAX)

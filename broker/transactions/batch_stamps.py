@@ -1,0 +1,47 @@
+"""Makes finished record batches a part of a transaction, or plain again, without encoding their records again.
+
+Both functions compute new CRCs: the caller has built the batches, or has checked the old ones (S18).
+"""
+
+import struct
+from typing import Final
+
+from crc32c import crc32c
+
+from broker.producer import Producer
+from wire.record_batch import (
+    ATTRIBUTES_AT,
+    CRC_AT,
+    MAX_TIMESTAMP_AT,
+    NO_PRODUCER_ID,
+    NO_SEQUENCE,
+    TRANSACTIONAL_BIT,
+    RecordBatch,
+    iterate_batches,
+)
+
+_PRODUCER: Final = struct.Struct(">qhi")
+_PRODUCER_AT: Final = MAX_TIMESTAMP_AT + 8
+_NO_PRODUCER: Final = Producer(NO_PRODUCER_ID, -1)
+
+
+def in_transaction(batches: bytes | bytearray, producer: Producer) -> bytes:
+    """Return the batches as the first ones that the producer writes to a partition in its epoch."""
+    stamped, sequence = [], 0
+    for batch in iterate_batches(batches):
+        stamped.append(_stamp(batch, batch.attributes | TRANSACTIONAL_BIT, producer, sequence))
+        sequence += batch.record_count
+    return b"".join(stamped)
+
+
+def without_transaction(batch: RecordBatch) -> bytearray:
+    """Return the batch without its producer, so that any log takes it."""
+    return _stamp(batch, batch.attributes & ~TRANSACTIONAL_BIT, _NO_PRODUCER, NO_SEQUENCE)
+
+
+def _stamp(batch: RecordBatch, attributes: int, producer: Producer, sequence: int) -> bytearray:
+    copy = bytearray(batch.buffer)
+    struct.pack_into(">h", copy, ATTRIBUTES_AT, attributes)
+    _PRODUCER.pack_into(copy, _PRODUCER_AT, *producer, sequence)
+    struct.pack_into(">I", copy, CRC_AT, crc32c(memoryview(copy)[ATTRIBUTES_AT:]))
+    return copy
