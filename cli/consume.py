@@ -10,7 +10,7 @@ import click
 
 from cli.client.http_client import HttpClient
 from cli.completion import complete_groups, complete_topics
-from cli.records.consumer import TopicConsumer
+from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.group_consumer import GroupConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecord, Formatter, json_document, template
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
@@ -38,6 +38,13 @@ UNREADABLE_PATIENCE_S: Final = 30.0
     shell_complete=complete_groups,
     help="Read as a member of this group; see above.",
 )
+@click.option(
+    "--isolation",
+    type=click.Choice(ISOLATIONS),
+    default=READ_COMMITTED,
+    metavar="LEVEL",
+    help="read_uncommitted: also records of open and aborted transactions.",
+)
 def consume(
     *,
     topics: tuple[str, ...],
@@ -48,6 +55,7 @@ def consume(
     follow: bool,
     partitions_text: str | None,
     group_id: str | None,
+    isolation: str,
 ) -> None:
     """Print the records of topics, by default one value per line.
 
@@ -79,7 +87,7 @@ def consume(
     if group_id is not None:
         reset = _reset(span_text, partitions_text, from_beginning=from_beginning)
         with Printer(invocation, template_text) as printer:
-            _print_group(invocation, group_id, topics, printer, limit=limit, reset=reset)
+            _print_group(invocation, group_id, topics, printer, limit=limit, reset=reset, isolation=isolation)
         return
     span = _span(span_text, from_beginning=from_beginning)
     ends = span is not None and not follow and limit is None
@@ -90,7 +98,10 @@ def consume(
     partitions = _partitions(partitions_text) if partitions_text is not None else None
     printer = Printer(invocation, template_text)
     client = HttpClient.of(invocation)
-    consumers = [TopicConsumer(client, topic, span, partitions, waits=not ends) for topic in dict.fromkeys(topics)]
+    consumers = [
+        TopicConsumer(client, topic, span, partitions, waits=not ends, isolation=isolation)
+        for topic in dict.fromkeys(topics)
+    ]
     if all(consumer.is_outside for consumer in consumers):
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
     with printer:
@@ -150,13 +161,16 @@ def _print_group(
     *,
     limit: int | None,
     reset: str,
+    isolation: str,
 ) -> None:
     printed = 0
     last_record_s = time.monotonic()
     signal.signal(signal.SIGTERM, _interrupt)  # leave the group then, too
     client = HttpClient.of(invocation)
     notice = invocation.notice
-    with GroupConsumer(client, group_id, list(dict.fromkeys(topics)), reset=reset, notice=notice) as consumer:
+    with GroupConsumer(
+        client, group_id, list(dict.fromkeys(topics)), reset=reset, isolation=isolation, notice=notice
+    ) as consumer:
         while limit is None or printed < limit:
             wait_ms = WAIT_MS if invocation.timeout_s is None else min(WAIT_MS, int(invocation.timeout_s * 1000))
             records = consumer.pull(wait_ms=wait_ms, max_records=None if limit is None else limit - printed)

@@ -86,7 +86,7 @@ def kafka_console_producer(
     help="print.key=true, key.separator=: and so on.",
 )
 @click.option("--consumer-property", "--command-property", "consumer_texts", metavar="KEY=VALUE", multiple=True)
-@click.option("--isolation-level", metavar="LEVEL", help="Accepted: there are no uncommitted records.")
+@click.option("--isolation-level", metavar="LEVEL", help="read_committed (the default here), or read_uncommitted.")
 @click.option("--skip-message-on-error", is_flag=True, help="Accepted: bytes are printed as they are.")
 def kafka_console_consumer(
     *,
@@ -102,7 +102,7 @@ def kafka_console_consumer(
     group: str | None,
     formatter_texts: tuple[str, ...],
     consumer_texts: tuple[str, ...],
-    isolation_level: str | None,  # noqa: ARG001 - accepted, as its help says
+    isolation_level: str | None,
     skip_message_on_error: bool,  # noqa: ARG001 - accepted, as its help says
 ) -> list[str]:
     """Print the records of a topic: the options of Kafka's tool, done by kraft consume. Goes on until Ctrl-C."""
@@ -125,6 +125,8 @@ def kafka_console_consumer(
         arguments += ["--timeout", f"{timeout_ms / 1000:g}"]
     if partition is not None:
         arguments += ["-p", str(partition)]
+    if isolation := isolation_level or consumer.get("isolation.level"):
+        arguments += ["--isolation", isolation]
     if formatter:
         arguments += ["-f", _template(formatter)]
     return [*arguments, "--", *_topics(chosen, topic, include)]

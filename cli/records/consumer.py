@@ -5,8 +5,10 @@ the cluster has deleted or lost, which is reported. Positions are not stored, si
 """
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
+from urllib.parse import urlencode
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.record_format import ConsumedRecord, parse_records
@@ -20,6 +22,8 @@ ATTEMPT_S: Final = 5.0
 AHEAD_PATIENCE_S: Final = 10.0
 OUT_OF_RANGE: Final = 416
 DAMAGED: Final = 50002  # the body's error_code
+READ_COMMITTED: Final = "read_committed"
+ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
 Notice = Callable[[str], None]
 
 
@@ -27,7 +31,14 @@ class TopicConsumer:
     """Reads one topic; `positions` has the next offset of each unfinished partition."""
 
     def __init__(
-        self, client: HttpClient, topic: str, span: Span, partitions: Collection[int] | None, *, waits: bool
+        self,
+        client: HttpClient,
+        topic: str,
+        span: Span,
+        partitions: Collection[int] | None,
+        *,
+        waits: bool,
+        isolation: str = READ_COMMITTED,
     ) -> None:
         """`waits`: wait for records up to the span's end; otherwise read only existing records."""
         self.topic = topic
@@ -39,6 +50,7 @@ class TopicConsumer:
         self._path = f"{CLUSTER}/topics/{segment(topic)}/partitions"
         self._span = span
         self._waits = waits
+        self._isolation = isolation
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
         self._floors: dict[int, int] = {}  # the first offset to return
@@ -75,7 +87,7 @@ class TopicConsumer:
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": POLL_BYTES,
         }
-        path = f"{self._path}/-/records:consume?timeout={wait_ms}"
+        path = self._address("-/records:consume", timeout=wait_ms)
         try:
             wait_s = wait_ms / 1000
             answer = self._client.send(
@@ -100,6 +112,11 @@ class TopicConsumer:
         self._drop_finished()
         return pulled
 
+    def _address(self, resource: str, **query: int | str) -> str:
+        if self._isolation != READ_COMMITTED:  # a release without transactions refuses the parameter
+            query["isolation"] = self._isolation
+        return f"{self._path}/{resource}?{urlencode(query)}".removesuffix("?")
+
     def _take(self, part: dict[str, Any]) -> list[ConsumedRecord]:
         """The records of one partition in an answer, within its range."""
         partition = part["partition_id"]
@@ -118,18 +135,20 @@ class TopicConsumer:
         for partition in sorted(self._without_position):
             entry = listed[partition]
             earliest, latest = entry["log_start_offset"], entry["high_watermark"]
+            if self._isolation == READ_COMMITTED:
+                latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
                 if notice is not None:  # at the first attempt the leader may just be busy
                     self._mark_unreadable(partition, "its leader does not answer", notice)
                 continue
             bounds = (int(earliest), int(latest))
-            start = self._offset(self._span.start, partition, bounds)
+            start = self._offset(self._span.start, entry, bounds)
             self._floors[partition] = max(bounds[0], start)
             self.positions[partition] = min(self._floors[partition], bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
             if self._span.until is not None:
-                end = self._offset(self._span.until, partition, bounds)
+                end = self._offset(self._span.until, entry, bounds)
                 self._ends[partition] = end if self._waits else min(end, bounds[1])
                 if end < start:
                     self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
@@ -142,13 +161,42 @@ class TopicConsumer:
             notice(f"kraft: {self.topic} partition {partition}: {reason}; trying again")
         self.unreadable[partition] = reason
 
-    def _offset(self, point: Point, partition: int, bounds: tuple[int, int]) -> int:
+    def _offset(self, point: Point, entry: Mapping[str, Any], bounds: tuple[int, int]) -> int:
+        partition = entry["partition_id"]
         earliest, latest = bounds
         if point.kind == "offset":
             return point.value
         if point.kind == "timestamp":
-            return int(self._client.get(f"{self._path}/{partition}/offset?timestamp={point.value}")["offset"])
+            return int(self._client.get(self._address(f"{partition}/offset", timestamp=point.value))["offset"])
+        if point.kind == "end" and point.value < 0 and entry.get("has_transactions"):
+            return self._count_back(partition, bounds, -point.value)
         return max(earliest, min(latest, (earliest if point.kind == "start" else latest) + point.value))
+
+    def _count_back(self, partition: int, bounds: tuple[int, int], count: int) -> int:
+        """Return where the last `count` records begin, in a log where markers and aborted records use up offsets."""
+        earliest, end = bounds
+        window = count
+        while end - count > earliest:
+            start = max(earliest, end - window)
+            offsets = deque(self._record_offsets(partition, start, end), maxlen=count)
+            if len(offsets) == count:
+                return offsets[0]
+            end, count, window = start, count - len(offsets), 2 * window
+        return earliest
+
+    def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
+        """Leaves out what is damaged or deleted, which `pull` reports."""
+        while start < end:
+            limits = {"max_records": min(end - start, POLL_RECORDS), "max_value_bytes": 1}
+            try:
+                answer = self._client.get(self._address(f"{partition}/records", offset=start, **limits))
+            except RequestFailure as failure:
+                if failure.error_code != DAMAGED and failure.status != OUT_OF_RANGE:
+                    raise
+                answer = failure.document
+            yield from (record["offset"] for record in answer.get("records", ()) if record["offset"] < end)
+            following = answer["next_offset"] if "next_offset" in answer else answer["earliest_offset"]
+            start = following if following > start else end
 
     def _drop_finished(self) -> None:
         for partition, end in self._ends.items():
@@ -172,7 +220,7 @@ class TopicConsumer:
         """
         moved = False
         for partition, offset in list(self.positions.items()):
-            bounds = self._client.get(f"{self._path}/{partition}/offset")
+            bounds = self._client.get(self._address(f"{partition}/offset"))
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
                 self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Self
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.records.consumer import READ_COMMITTED
 from cli.records.record_format import ConsumedRecord, parse_records
 from cli.terminal.failure import ExitCode, Failure
 
@@ -30,13 +31,23 @@ Notice = Callable[[str], None]
 class GroupConsumer:
     """Joins the group at the start of a `with` block, and leaves it at the end."""
 
-    def __init__(self, client: HttpClient, group_id: str, topics: Sequence[str], *, reset: str, notice: Notice) -> None:
+    def __init__(
+        self,
+        client: HttpClient,
+        group_id: str,
+        topics: Sequence[str],
+        *,
+        reset: str,
+        notice: Notice,
+        isolation: str = READ_COMMITTED,
+    ) -> None:
         """`reset`: where to start without a committed offset, `earliest` or `latest`."""
         self.lost_records = 0
         self._client = client
         self._group_id = group_id
         self._topics = list(topics)
         self._reset = reset
+        self._isolation = isolation
         self._notice = notice
         self._path: str | None = None
         self._is_printed = False
@@ -113,6 +124,8 @@ class GroupConsumer:
             "auto.commit.enable": False,
             "consumer.instance.timeout.ms": INSTANCE_TIMEOUT_MS,
         }
+        if self._isolation != READ_COMMITTED:  # a release without transactions refuses the setting
+            settings["isolation.level"] = self._isolation
         base = f"/consumers/{segment(self._group_id)}"
         created = None
         while created is None:

@@ -18,12 +18,12 @@ const WINDOW_GROWTH = 10;
 const PAUSE_MS = 500;
 const PASSING = [0, 429, 503]; // no node, a busy one, no leader: a stream tries again
 
-/** `{id, start, end, bytes}` of each partition, or of one; a partition without a leader has no `end`. */
+/** `{id, start, end, bytes}` of the committed records of each partition, or of one; a partition without a leader has no `end`. */
 export async function findPartitions(topic, only, signal) {
   const { data } = await call("listKafkaPartitions", { topic }, { signal });
   return data
     .filter((one) => only === null || one.partition_id === only)
-    .map((one) => ({ id: one.partition_id, start: one.log_start_offset, end: one.high_watermark, bytes: one.size_bytes }));
+    .map((one) => ({ id: one.partition_id, start: one.log_start_offset, end: one.last_stable_offset, bytes: one.size_bytes }));
 }
 
 /** How many records of a partition make up its part of a page: fewer if they are large, which takes the node longer. */
@@ -39,24 +39,36 @@ function shareOf(partition, partitions) {
  */
 export async function readBack(topic, partitions, positions, { signal, add, onProgress, onGap }) {
   const spans = partitions.flatMap((partition, index) => {
-    const end = positions[index];
-    const start = Math.max(partition.start, end - shareOf(partition, partitions));
-    return end > start ? [{ id: partition.id, index, start, next: start, end }] : [];
+    const wanted = shareOf(partition, partitions);
+    return spanBefore(positions[index], { id: partition.id, index, first: partition.start, wanted, size: wanted });
   });
   const groups = Array.from({ length: Math.ceil(spans.length / TOGETHER) }, (_, at) => spans.slice(at * TOGETHER, (at + 1) * TOGETHER));
   await readAll(groups, async (group) => {
     const found = [];
-    for (let left = group; left.length; left = left.filter((one) => one.next < one.end)) {
-      for (const part of await readTogether(topic, left, signal)) {
-        const span = left.find((one) => one.id === part.partition_id);
-        if (part.records) found.push(...part.records.filter((record) => record.offset < span.end));
-        else onGap({ message: `Partition ${span.id} is missing here: ${part.message}` });
-        span.next = part.records ? part.next_offset : span.end;
-        if (part.records && span.next >= span.end) positions[span.index] = span.start;
-      }
+    for (let left = group; left.length; ) {
+      const asked = left;
+      left = (await readTogether(topic, asked, signal)).flatMap((part) => {
+        const span = asked.find((one) => one.id === part.partition_id);
+        if (!part.records) {
+          onGap({ message: `Partition ${span.id} is missing here: ${part.message}` });
+          return [];
+        }
+        const records = span.records.concat(part.records.filter((record) => record.offset < span.end)).slice(-span.wanted);
+        if (part.next_offset < span.end) return [{ ...span, records, next: part.next_offset }];
+        found.push(...records);
+        const wanted = span.wanted - records.length;
+        positions[span.index] = wanted ? span.start : records[0].offset;
+        return wanted ? spanBefore(span.start, { ...span, wanted, size: 2 * span.size }) : [];
+      });
     }
     return found;
   }, { add, onProgress });
+}
+
+/** The `size` offsets before `end`, if there are any. They may have fewer records than `wanted`: transactions and compaction leave gaps. */
+function spanBefore(end, span) {
+  const start = Math.max(span.first, end - span.size);
+  return end > start ? [{ ...span, start, next: start, end, records: [] }] : [];
 }
 
 async function readTogether(topic, spans, signal) {
@@ -120,7 +132,7 @@ export function isCut(record) {
   return [record.key, record.value].some((part) => part?.size !== undefined);
 }
 
-/** JSON, as the node writes records of groups, becomes text like that of other records. */
+/** JSON, as the node writes records of internal topics, becomes text like that of other records. */
 function asText(record) {
   for (const part of [record.key, record.value]) {
     if (part?.type === "JSON") Object.assign(part, { type: "STRING", data: JSON.stringify(part.data) });
