@@ -39,6 +39,7 @@ from broker.event_log import logger
 from broker.groups.host import GroupHost
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
+from broker.health.readiness import readiness_reasons
 from broker.leadership_handover import LeadershipHandover
 from broker.log_cleaning import LogCleaning
 from broker.log_directories import DirectoryState, LogDirectories
@@ -52,7 +53,10 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.traffic_history import TrafficHistory
+from broker.transactions.directory import TransactionDirectory
+from broker.transactions.hanging import HangingWatch
 from broker.transactions.host import TransactionHost
+from broker.transactions.orphans import Orphans
 from broker.transactions.participant import Participant
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
@@ -126,17 +130,22 @@ class Node:
         )
         self.producer_ids = self._producer_ids()
         self._replica_context = self._new_replica_context()
-        hosts = self._host_context()
-        self.groups = GroupHost(hosts, config.groups)
-        self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
-        self.transactions = TransactionHost(self._host_context(), config.transactions, self.calls, self.producer_ids)
-        self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
+        self._add_coordinators(self._host_context(), config)
         self._cleaning = self._log_cleaning()
         self._handover = LeadershipHandover(self._reconciler, admin=self.admin)
         self._sequence = itertools.count()
         self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
+
+    def _add_coordinators(self, hosts: HostContext, config: NodeConfig) -> None:
+        self.groups = GroupHost(hosts, config.groups)
+        self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
+        self.transactions = TransactionHost(self._host_context(), config.transactions, self.calls, self.producer_ids)
+        self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
+        self.transaction_directory = TransactionDirectory(hosts, self.transactions, self.calls, self.authorizer)
+        self.hanging_watch = HangingWatch(hosts, self.transaction_directory, self.calls, self.replicas)
+        self._orphans = Orphans(hosts, self.transaction_directory, self.participant, self.calls, self.hanging_watch)
 
     @property
     def image(self) -> Image:
@@ -174,6 +183,7 @@ class Node:
         self._cluster_image.observe(self._reconciler.on_image_change)
         self._cluster_image.observe(self.groups.on_image_change)
         self._cluster_image.observe(self.transactions.on_image_change)
+        self._cluster_image.observe(self.hanging_watch.on_image_change)
         self._cluster_image.observe(self.calls.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
@@ -215,6 +225,7 @@ class Node:
         self._run(self._directories.maintain(), "log maintenance")
         self._run(self.groups.run(), "consumer groups")
         self._run(self.transactions.run(), "transactions")
+        self._run(self.hanging_watch.run(), "hanging transactions")
         self._run(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:
             self._run(self._cleaning.run(), "log cleaning")
@@ -311,6 +322,7 @@ class Node:
             quorum=self.quorum,
             session=self._session,
             clock=self._clock,
+            hanging_transactions=lambda: self.hanging_watch.summary,
         )
 
     def _new_replica_context(self) -> ReplicaContext:
@@ -461,27 +473,15 @@ class Node:
 
     def readiness(self) -> list[str]:
         """Why this node should get no traffic; empty if it is ready."""
-        reasons = []
-        if not self.listeners_open:
-            reasons.append("listeners are not open yet")
-        if self.is_draining:
-            reasons.append("shutting down")
-        if self.quorum.leader_id is None:
-            reasons.append("the metadata quorum has no leader")
-        if self.broker_epoch is None:
-            reasons.append("not registered yet")
-        elif not self.is_in_service:
-            reasons.append("fenced: the controller has not taken this broker into service yet")
-        if not self._has_committed_directory():
-            reasons.append("the quorum has not let this voter's new metadata directory in yet")
-        if self._directories.all_offline:
-            reasons.append("every log directory is offline")
-        return reasons
-
-    def _has_committed_directory(self) -> bool:
-        """False for a voter with a new, empty directory: it does not count until it has caught up (S16)."""
-        voters = self.quorum.status().voters if self.config.is_voter else ()
-        return all(voter.directory_ok for voter in voters if voter.node_id == self.broker_id)
+        return readiness_reasons(
+            self.quorum,
+            voter_id=self.broker_id if self.config.is_voter else None,
+            has_listeners=self.listeners_open,
+            is_draining=self.is_draining,
+            is_registered=self.broker_epoch is not None,
+            is_in_service=self.is_in_service,
+            has_disk=not self._directories.all_offline,
+        )
 
     def health(self) -> Health:
         """The health of the cluster as this node sees it."""

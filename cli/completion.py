@@ -52,6 +52,10 @@ def _groups(client: "HttpClient") -> Collection[str]:
     return [found["consumer_group_id"] for found in client.get_list("/v3/clusters/-/consumer-groups")]
 
 
+def _transactions(client: "HttpClient") -> Collection[str]:
+    return [found["transactional_id"] for found in client.get("/v3/clusters/-/transactions?state=open")["data"]]
+
+
 def _users(client: "HttpClient") -> Collection[str]:
     return [found["user_name"] for found in client.get_list("/v3/clusters/-/users")]
 
@@ -59,4 +63,5 @@ def _users(client: "HttpClient") -> Collection[str]:
 complete_topics = _completer(_topics)
 complete_partitions = _completer(_partitions)
 complete_groups = _completer(_groups)
+complete_transactions = _completer(_transactions)
 complete_users = _completer(_users)

@@ -26,6 +26,7 @@ COMMANDS = {
     "produce": ("cli.produce:produce", "Write lines from stdin to a topic."),
     "consume": ("cli.consume:consume", "Print the records of topics."),
     "group": ("cli.group:group", "List, describe, seek and delete consumer groups."),
+    "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
     "partition": ("cli.partition:partition", "List and move partitions, and transfer their leaders."),
     "broker": ("cli.broker:broker", "List, drain and remove brokers."),
     "quorum": ("cli.quorum:quorum", "Show the metadata quorum."),

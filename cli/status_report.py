@@ -101,7 +101,7 @@ def _wrap(text: str, *, indent: str) -> list[str]:
     """Wrap to the terminal's width; one line if stdout is not a terminal."""
     columns = terminal_columns()
     width = 10_000 if columns is None else max(40, min(columns, 120) - 1)
-    return textwrap.wrap(text, width, initial_indent=indent, subsequent_indent="    ")
+    return textwrap.wrap(text, width, initial_indent=indent, subsequent_indent="    ", break_on_hyphens=False)
 
 
 def _table(columns: Sequence[Column], rows: Sequence[Mapping[str, Any]], *, wide: bool) -> Iterator[str]:

@@ -1,15 +1,17 @@
-"""Reports of brokers about cut links, waiting clients and offline disks, and the controller's summary of them.
+"""Reports of brokers about links, waiting clients, disks and transactions, and the controller's summary of them.
 
 Pure. Advice for an operator (`broker/health/`): no partition changes because of a report, and a new controller starts
 without any. Add fields only, with defaults: brokers and controllers of other versions skip unknown ones.
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from enum import StrEnum
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from metadata import bounds
+from metadata.integers import MAX_INT32
 
 NAMED_MAX: Final = 1_000
 CLIENTS_WAIT_MS: Final = 10_000
@@ -17,6 +19,31 @@ CLIENTS_WAIT_MS: Final = 10_000
 
 Brokers = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=NAMED_MAX)]
 Links = Annotated[tuple[tuple[bounds.BrokerIdField, bounds.BrokerIdField], ...], Meta(max_length=NAMED_MAX)]
+
+
+class HangingCause(StrEnum):
+    ORPHANED = "orphaned"
+    """Open in a partition, and no coordinator has it."""
+    NO_COORDINATOR = "no_coordinator"
+    """Open in a partition, and a coordinator that may have it can't be asked."""
+    OVERDUE = "overdue"
+    """Ongoing after its timeout: the coordinator can't write the abort."""
+    UNFINISHED = "unfinished"
+    """Decided, but a marker or the coordinator's last record can't be written."""
+
+
+class HangingTransactions(Struct, frozen=True):
+    """How many hang for one cause, and the first of them."""
+
+    cause: Annotated[str, Meta(max_length=64)]
+    """A `HangingCause`, or one of a later release."""
+    count: bounds.CountField
+    topic: bounds.TopicNameField
+    partition: bounds.PartitionIndexField
+    producer_id: bounds.ProducerIdField
+
+
+HangingByCause = Annotated[tuple[HangingTransactions, ...], Meta(max_length=NAMED_MAX)]
 
 
 class BrokerReport(Struct, frozen=True, kw_only=True):
@@ -30,6 +57,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """How long the oldest client request has waited to be handled."""
     relieved_ms_ago: bounds.MillisecondsField | None = None
     """`HeartbeatAnswer.relieved_ms_ago` as this broker last received it."""
+    hanging_transactions: HangingByCause = ()
 
 
 NO_REPORT: Final = BrokerReport()
@@ -46,6 +74,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     """Brokers whose clients wait for `CLIENTS_WAIT_MS` or longer."""
     without_disk: Brokers = ()
     """Brokers whose log directories are all offline."""
+    hanging_transactions: HangingByCause = ()
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -54,6 +83,15 @@ NO_TROUBLES: Final = ClusterTroubles()
 def is_overwhelmed(report: BrokerReport | None) -> bool:
     """Whether clients of that broker wait too long."""
     return report is not None and report.requests_wait_ms >= CLIENTS_WAIT_MS
+
+
+def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
+    """One entry for each cause."""
+    sums: dict[str, HangingTransactions] = {}
+    for part in parts:
+        known = sums.get(part.cause)
+        sums[part.cause] = structs.replace(known, count=min(known.count + part.count, MAX_INT32)) if known else part
+    return tuple(sums.values())[:NAMED_MAX]
 
 
 def troubles_of(
@@ -78,4 +116,5 @@ def troubles_of(
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
+        hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
     )

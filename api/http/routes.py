@@ -12,6 +12,7 @@ from api.http.route_tables import (
     records,
     replication,
     topics,
+    transactions,
     v2,
 )
 from api.http.routing.route import Route
@@ -20,5 +21,5 @@ from api.http.routing.route import Route
 def routes() -> list[Route]:
     """Return the routes in the order of matching: those that clients call most often come first."""
     early = (records, topics, clusters, brokers, replication, groups)
-    tables = (*early, overviews, access, instances, v2, documents, console)
+    tables = (*early, overviews, transactions, access, instances, v2, documents, console)
     return [route for table in tables for route in table.routes()]

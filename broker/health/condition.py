@@ -12,7 +12,7 @@ from broker.controller.controller_session import ControllerSession
 from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
-from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport
+from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, HangingTransactions
 from metadata.image import Image
 
 LASTING_MS: Final = 2_000
@@ -30,6 +30,7 @@ class Condition:
         quorum: MetadataQuorum,
         session: ControllerSession,
         clock: Clock,
+        hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
@@ -39,6 +40,7 @@ class Condition:
         self._quorum = quorum
         self._session = session
         self._clock = clock
+        self._hanging_transactions = hanging_transactions
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
@@ -52,6 +54,7 @@ class Condition:
             unreached=self._peers(linked=False)[:NAMED_MAX],
             requests_wait_ms=max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
+            hanging_transactions=self._hanging_transactions(),
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:

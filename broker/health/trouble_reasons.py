@@ -1,4 +1,4 @@
-"""Advice for operators about running nodes in trouble, and about a quorum without a leader (pure).
+"""Advice for operators about running nodes in trouble, hanging transactions, and a quorum without a leader (pure).
 
 A node that other nodes reach is never to be started: it is disconnected, hangs or has no disk.
 """
@@ -6,7 +6,7 @@ A node that other nodes reach is never to be started: it is disconnected, hangs 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, HangingCause
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +40,24 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
             f"requests wait at node {node_id} for more than 10 s: its clients hold all of queued.max.request.bytes; "
             "see who they are in its log, or raise it"
         )
+    for first in troubles.hanging_transactions:
+        subject = "a transaction hangs" if first.count == 1 else f"{first.count} transactions hang; the first"
+        yield f"{subject}: {hanging_advice(first.cause, f'{first.topic}-{first.partition}', first.producer_id)}"
+
+
+def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
+    """What is wrong with a transaction, and what helps. It has no transactional id, which needs a right of its own."""
+    match cause:
+        case HangingCause.ORPHANED:
+            command = f"kraft transaction abort --partition {partition} --producer-id {producer_id}"
+            return f"no coordinator will end it: `{command}`"
+        case HangingCause.NO_COORDINATOR:
+            return f"it is open in {partition}, and a coordinator is away: `kraft transaction list` says which to mend"
+        case HangingCause.OVERDUE:
+            return f"it has timed out, but {partition} takes no writes: start its brokers, or mend their disks"
+        case HangingCause.UNFINISHED:
+            return "it is decided, but a partition takes no writes: `kraft transaction list --hanging`, then `describe`"
+    return "see `kraft transaction list --hanging`"
 
 
 def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:

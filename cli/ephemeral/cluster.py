@@ -27,6 +27,7 @@ TIMES_MAX: Final = 10_000
 SETTINGS: Final = (
     "group.initial.rebalance.delay.ms=0",  # a test starts its consumers one by one
     "offsets.topic.num.partitions=4",  # the first group waits until they all have a leader
+    "transaction.state.log.num.partitions=4",
 )
 
 

@@ -30,6 +30,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Partitions have a new leader that may lack acknowledged records (unclean leader election)"
+      - alert: KraftTransactionsHang
+        expr: sum by (job, cause) (kraft_transactions_hanging) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Readers wait for {{ $value }} transactions ({{ $labels.cause }}): see `kraft transaction list --hanging`"
       - alert: KraftDiskAlmostFull
         expr: kraft_log_directory_free_bytes / kraft_log_directory_size_bytes < 0.1
         for: 5m

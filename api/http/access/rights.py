@@ -26,7 +26,11 @@ if TYPE_CHECKING:
     from broker.access.identity import Identity
     from metadata.access.acls import Operation
 
-PARAMETERS: Final = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
+PARAMETERS: Final = {
+    ResourceType.TOPIC: "topic",
+    ResourceType.GROUP: "group",
+    ResourceType.TRANSACTIONAL_ID: "transactional_id",
+}
 """The names of path parameters."""
 
 

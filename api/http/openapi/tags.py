@@ -9,6 +9,7 @@ TAGS: Final = {
     "Configs (v3)": r"/v3/.*configs",
     "Records (v3)": r"/v3/.*/(records|producers)",
     "Consumer Group (v3)": r"/v3/.*/consumer-groups",
+    "Transaction (v3)": r"/v3/.*transactions",
     "ACL (v3)": r"/v3/.*/(acls|access-control)",
     "User (v3)": r"/v3/.*/users",
     "Quota (v3)": r"/v3/.*/quotas",

@@ -5,6 +5,7 @@ from api.http.cluster import cluster_health, clusters, metadata_version, users
 from api.http.metrics import scrape
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import Route
+from metadata.image import LATEST_METADATA_VERSION
 
 
 def routes() -> list[Route]:
@@ -83,7 +84,7 @@ def _metadata_version() -> list[Route]:
             summary="Complete an upgrade: raise the version of the cluster's metadata.",
             about="Nodes of older releases can't join the cluster from then on.",
             body=metadata_version.NewMetadataVersion,
-            example={"version": 2},
+            example={"version": LATEST_METADATA_VERSION},
             answers={200: metadata_version.MetadataVersionData},
         ),
     ]

@@ -24,5 +24,6 @@ PATH_PARTS: Final = {
     "user": PathPart("The user's name.", "alice"),
     "group": PathPart("The consumer group's name.", "billing"),
     "consumer": PathPart("The member's id, as the list of consumers has it.", "billing-1"),
+    "transactional_id": PathPart("The producer's `transactional.id`.", "billing-1"),
     "instance": PathPart("The consumer instance's name.", "one"),
 }

@@ -6,6 +6,7 @@ made from it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
@@ -89,7 +90,8 @@ def add_routes(app: web.Application, routes: Iterable[Route]) -> None:
     """Serve the routes; a GET answers HEAD too."""
     known = app[_ROUTES] = {}
     for route in routes:
-        resource = app.router.add_resource(route.path)
+        pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)  # aiohttp's own matches no name with a brace
+        resource = app.router.add_resource(pattern)
         for method in READING_METHODS if route.method == "GET" else (route.method,):
             known[resource.add_route(method, route.handler)] = route
 

@@ -15,6 +15,7 @@ class Names(NamedTuple):
     topic: str = "t"
     group: str = "g"
     instance: str = "i"
+    transactional_id: str = "x"
 
 
 def name_of(route: Route) -> str:

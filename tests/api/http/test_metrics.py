@@ -12,7 +12,7 @@ from prometheus_client import parser
 from prometheus_client.openmetrics import parser as openmetrics_parser
 
 from api.http.metrics import group_series, partition_series
-from broker.replication import replica
+from broker.replication import replica_role
 from tests.api.http.real_groups import group_cluster
 from tests.clusters import until
 
@@ -116,6 +116,7 @@ async def test_sums_over_all_nodes_are_what_was_written_and_read(api):
         "underreplicatedpartitions": 0,
         "underminisrpartitioncount": 0,
         "offlinereplicacount": 0,
+        "partitionswithlatetransactionscount": 0,
     } == {name.removeprefix(f"{REPLICAS}_"): after.sum(name) for name in names_of(after, REPLICAS, but="_total")}
 
 
@@ -149,7 +150,7 @@ async def test_a_leader_that_may_have_been_replaced_has_no_series_of_its_partiti
     """Otherwise there are two, for as long as it has no link to the controller."""
     await api.ready("orders", 3, replicas=3)
     assert 3 == len((await Scraped.all(api)).series("kafka_topic_partition_current_offset"))
-    monkeypatch.setattr(replica, "is_cut_off", lambda _leader, context: context.broker_id == 2)
+    monkeypatch.setattr(replica_role, "is_cut_off", lambda _leader, context: context.broker_id == 2)
     found = (await Scraped.all(api)).series("kafka_topic_partition_current_offset")
     assert {1, 3} == {node for by_node in found.values() for node in by_node}
 

@@ -13,6 +13,7 @@ from jsonschema import Draft202012Validator
 from api.http.protocol.media import BINARY_V2
 from api.http.routes import routes
 from api.http.routing.path_templates import PATH_PARTS
+from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
 from tests.api.http.real_groups import C, group_cluster
 
 OPERATIONS = {route.name: route for route in routes() if route.name}
@@ -51,11 +52,15 @@ def in_a_sensible_order():
 
 
 @pytest_asyncio.fixture
-async def api(tmp_path):
+async def api(tmp_path, monkeypatch):
+    hang_at_once(monkeypatch)
     async with group_cluster(tmp_path) as api:
         await api.replicated("orders", [[2, 1], [3, 1], [1, 2]])
         await api.cluster.led("orders", 3)
         await api.produce("orders", 0, *["x" * 1000] * 100)
+        transactions = await Transactions(api.cluster).start()
+        await transactions.begin("billing-1", "orders")
+        await transactions.write(UNKNOWN_PRODUCER._replace(producer_id=7), "orders")
         user = {"user_name": "alice", "password": "correct horse battery"}
         assert 201 == (await api("POST", f"{C}/users", json=user)).status
         yield api

@@ -12,14 +12,15 @@ from api.http.routes import routes
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
+from tests.api.http.open_transactions import Transactions
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.route_requests import Names, body_of, name_of, path_of
 from tests.api.kafka.rights import CLOSED, allow, deny, set_acls
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-NAMES = Names("secret-topic", "secret-group", "secret-instance")
-UNKNOWN = Names("unknown-topic", "unknown-group", "unknown-instance")
+NAMES = Names("secret-topic", "secret-group", "secret-instance", "secret-id")
+UNKNOWN = Names("unknown-topic", "unknown-group", "unknown-instance", "unknown-id")
 PASSWORD = "päss: word"
 RETENTION = "987654321"
 ROOT, ALICE = ({"Authorization": aiohttp.encode_basic_auth(user, PASSWORD)} for user in ("root", "alice"))
@@ -41,6 +42,8 @@ class World:
             credentials = credentials_of(PASSWORD, salt=user.encode())
             request = AlterUserRequest(name=user, credentials=credentials)
             await self.node.admin(request, timeout_s=30)
+        transactions = await Transactions(self.api.cluster).start()
+        await transactions.init(NAMES.transactional_id)
 
     async def restore(self, route):
         """What the last request may have deleted; alice has no rights then."""
@@ -78,14 +81,21 @@ async def world(tmp_path_factory):
     async with group_cluster(tmp_path_factory.mktemp("rights"), replicas=1, settings=CLOSED) as api:
         made = World(api)
         await made.begin()
-        yield made
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("broker.transactions.directory.ANSWER_WAIT_S", 60)  # for a busy machine
+            yield made
 
 
 # -- what a route's needs mean ----------------------------------------------------------------------------------------
 
 
 def acl_of(need, make=allow, user="alice"):
-    names = {ResourceType.CLUSTER: CLUSTER_NAME, ResourceType.TOPIC: NAMES.topic, ResourceType.GROUP: NAMES.group}
+    names = {
+        ResourceType.CLUSTER: CLUSTER_NAME,
+        ResourceType.TOPIC: NAMES.topic,
+        ResourceType.GROUP: NAMES.group,
+        ResourceType.TRANSACTIONAL_ID: NAMES.transactional_id,
+    }
     return make(user, need.operation, need.resource_type, names[need.resource_type])
 
 
@@ -93,7 +103,7 @@ def shown_by(need):
     """What only clients with this right find in the answer."""
     if need.operation is Operation.DESCRIBE_CONFIGS:
         return RETENTION
-    return NAMES.topic if need.resource_type is ResourceType.TOPIC else NAMES.group
+    return acl_of(need).pattern.name
 
 
 def is_let_in(answer):
@@ -156,7 +166,7 @@ async def test_a_user_without_rights_is_refused_and_learns_nothing(world, route)
         assert is_without(answer, route.needs[0]), answer
     if answer.status == 403:
         unknown = await world.ask(route, ALICE, UNKNOWN)
-        said = unknown.body["message"].replace(UNKNOWN.topic, NAMES.topic).replace(UNKNOWN.group, NAMES.group)
+        said = unknown.body["message"].replace("unknown-", "secret-")
         assert (403, answer.body["message"]) == (unknown.status, said)
 
 
@@ -204,6 +214,16 @@ async def test_an_instance_is_unknown_to_all_but_its_creator(world, route):
     unknown = await world.ask(route, ROOT, NAMES._replace(instance=UNKNOWN.instance))
     assert (404, 40403) == (others.status, others.body["error_code"])
     assert unknown.body["message"] == others.body["message"].replace(NAMES.instance, UNKNOWN.instance)
+
+
+async def test_a_transaction_hides_topics_that_the_client_may_not_describe(world):
+    await world.restore(routes()[0])
+    transactions = Transactions(world.api.cluster)
+    producer = await transactions.begin("open", NAMES.topic)
+    await set_acls(world.node, allow("alice", Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, "open"))
+    answers = [await world.api("GET", f"{C}/transactions/open", headers=user, node=2) for user in (ROOT, ALICE)]
+    await transactions.commit("open", producer)
+    assert [1, 0] == [len(answer.body["partitions"]) for answer in answers]
 
 
 async def test_needs_about_bodies_have_one():

@@ -1,0 +1,59 @@
+"""Metrics of transactions, each from the coordinator or from the partition's leader.
+
+A cluster that has never had a transaction has no series by partition.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
+from api.http.metrics.partition_series import named_topics
+from broker.transactions.hanging import open_transactions_of
+from metadata.broker_reports import HangingCause
+
+if TYPE_CHECKING:
+    from broker.node import Node
+
+LATE_MS: Final = 300_000
+"""Beyond `transaction.max.timeout.ms`, as in KIP-664."""
+
+
+async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
+    counts = node.transactions.counts
+    ended = counter("kraft_transactions_ended_total", "Transactions that this coordinator has ended.")
+    for outcome in ("committed", "aborted"):
+        ended.add(counts[outcome], labels_of(outcome=outcome))
+    hanging = gauge("kraft_transactions_hanging", "Transactions that do not end by themselves.")
+    for cause in HangingCause:
+        hanging.add(sum(one.count for one in node.hanging_watch.summary if one.cause == cause), labels_of(cause=cause))
+    open_count = 0
+    for shard in node.transaction_directory.shards():
+        open_count += len(node.transaction_directory.unfinished_in(shard))
+        await turns.pause_if_due()
+    return [
+        ended,
+        hanging,
+        counter("kraft_transactions_timed_out_total", "Aborts after a timeout.").add(counts["timed_out"]),
+        gauge("kraft_transactions_open", "Ongoing and ending transactions of this coordinator.").add(open_count),
+        *await _of_partitions(node, turns),
+    ]
+
+
+async def _of_partitions(node: Node, turns: LoopTurns) -> list[Family]:
+    lags = gauge("kafka_cluster_partition_laststableoffsetlag", "Offsets that open transactions hold back.")
+    late_ms, late_count = node.transactions.settings.timeout_ms_max + LATE_MS, 0
+    named = named_topics(node.image)
+    for replica in node.replicas() if node.transactions.has_topic else ():
+        log = replica.log
+        if log.producers.has_transactions and replica.is_leader and not replica.is_cut_off:
+            late_count += any(one.open_ms > late_ms for one in open_transactions_of(replica))
+            if replica.topic in named:
+                labels = labels_of(topic=replica.topic, partition=str(replica.partition))
+                lags.add(log.high_watermark - log.last_stable_offset, labels)
+            await turns.pause_if_due()
+    late = gauge(
+        "kafka_server_replicamanager_partitionswithlatetransactionscount",
+        "Partitions led here with a transaction 5 minutes older than transaction.max.timeout.ms.",
+    )
+    return [lags, late.add(late_count)]

@@ -1,0 +1,1 @@
+"""Transactions as operators see and abort them."""

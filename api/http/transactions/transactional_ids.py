@@ -1,0 +1,190 @@
+"""`C/transactions`: list and describe transactional ids, and abort a transaction through its coordinator."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Annotated, Final, Literal
+from urllib.parse import quote
+
+from aiohttp import web
+from msgspec import UNSET, Meta, UnsetType
+
+from api.http.access.rights import client_rights
+from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
+from api.http.protocol.query import Query
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of, now_ms
+from api.http.routing.declared_input import query_of
+from api.http.routing.paths import check_cluster, path_text
+from api.http.routing.resources import Links, next_path
+from api.http.topics.partition_resources import condition_of
+from broker.access.changes import audited
+from broker.errors import OutcomeUnknownError
+from broker.node import Node
+from broker.transactions import host
+from broker.transactions.calls import AbortTransaction, AwaitEnd
+from broker.transactions.directory import Entry, Selection
+from broker.transactions.transaction import ENDING, NO_TIME, State, TransactionPartition
+from metadata.access.acls import Operation, ResourceType
+from wire.errors import ErrorCode, RefusedError
+
+PATH: Final = "/transactions"
+PAGE_MAX: Final = 1_000
+END_WAIT_MS: Final = 2_000
+StateName = Literal["open", "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"]
+_STATES: Final[dict[str | None, frozenset[State]]] = {
+    None: frozenset(State),
+    "open": ENDING | {State.ONGOING},
+    **{state.label: frozenset({state}) for state in State},
+}
+
+
+class TransactionQuery(Query):
+    state: StateName | None = None
+    """Only ids in this state; `open` stands for `Ongoing`, `PrepareCommit` and `PrepareAbort`."""
+    contains: str | None = None
+    """Only ids that contain this text."""
+    limit: Annotated[int, Meta(ge=1, le=PAGE_MAX)] = PAGE_MAX
+    """How many ids a page has at most."""
+    after: str | None = None
+    """Where the page begins, as `metadata.next` has it."""
+
+
+class TransactionPartitionData(Answer):
+    topic_name: str
+    partition_id: int
+    leader_id: int | None
+    problem: str | None
+    """Why the partition takes no marker now."""
+
+
+class TransactionData(Resource, tag="KraftTransaction"):
+    """A transactional id with its current or last transaction."""
+
+    transactional_id: str
+    state: str
+    """`Empty`, `Ongoing`, `PrepareCommit`, `PrepareAbort`, `CompleteCommit` or `CompleteAbort`."""
+    coordinator_id: int
+    producer_id: int
+    producer_epoch: int
+    timeout_ms: int
+    open_ms: int | None
+    """The age of the transaction by the wall clock; null if none is open."""
+    update_timestamp: int
+    partitions_count: int
+    partitions: list[TransactionPartitionData] | UnsetType = UNSET
+    """Those of topics that the client may describe. Lists leave them out."""
+
+
+class TransactionDataList(Listing, tag="KraftTransactionList"):
+    data: list[TransactionData]
+    total_count: int = 0
+    """Of all pages."""
+    unanswered: list[str] = []  # noqa: RUF012 - msgspec copies it
+    """Which coordinators could not be asked, and why: their ids are missing."""
+
+
+@contextmanager
+def transaction_errors() -> Iterator[None]:
+    """Translate the refusals that only transactions have."""
+    try:
+        yield
+    except RefusedError as refused:
+        if refused.code is ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+            raise ApiError(404, NOT_FOUND, f"{refused.message}: check its name; idle ones expire") from None
+        if refused.code is ErrorCode.INVALID_TXN_STATE:
+            raise ApiError(409, EXISTS, refused.message) from None
+        raise
+
+
+async def list_transactions(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    query, links = query_of(request, TransactionQuery), Links(request)
+    selection = Selection(
+        client=client_rights().identity,
+        states=_STATES[query.state],
+        contains=query.contains or "",
+        after=query.after or "",
+        limit=query.limit,
+    )
+    found = await context.node.transaction_directory.page(selection)
+    following = None if found.next_after is None else next_path(PATH, request, found.next_after)
+    data = [_resource(links, entry) for entry in found.entries]
+    page = links.list_of(TransactionDataList, PATH, data, following=following)
+    page.total_count, page.unanswered = found.total_count, list(_by_reason(found.unanswered))
+    return json_reply(page)
+
+
+async def get_transaction(request: web.Request) -> web.Response:
+    return _reply(request, await _find(request))
+
+
+async def abort_transaction(request: web.Request) -> web.Response:
+    """Answer when the markers are written, or else with the decision alone (`PrepareAbort`)."""
+    found, transactions = await _find(request), context_of(request).node.transactions
+    name = found.transaction.transactional_id
+    try:
+        with transaction_errors(), audited({"change": "abort transaction", "name": name}):
+            aborted = await transactions.call_coordinator(name, AbortTransaction(name))
+    except RefusedError as refused:
+        if refused.code in host.RETRIABLE:  # S15: the decision may be in the log
+            raise ApiError(503, RETRIABLE, refused.message, outcome=Outcome.UNKNOWN) from None
+        raise
+    with suppress(RefusedError, OutcomeUnknownError):
+        aborted = await transactions.call_coordinator(name, AwaitEnd(name, END_WAIT_MS))
+    return _reply(request, found._replace(transaction=aborted))
+
+
+async def _find(request: web.Request) -> Entry:
+    context = context_of(request)
+    check_cluster(context, request)
+    with transaction_errors():
+        return await context.node.transaction_directory.describe(path_text(request, "transactional_id"))
+
+
+def _reply(request: web.Request, entry: Entry) -> web.Response:
+    node, rights = context_of(request).node, client_rights()
+    resource = _resource(Links(request), entry)
+    resource.partitions = [
+        _partition(node, one)
+        for one in sorted(entry.transaction.partitions)
+        if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, one.topic)
+    ]
+    return json_reply(resource)
+
+
+def _resource(links: Links, entry: Entry) -> TransactionData:
+    one = entry.transaction
+    return TransactionData(
+        metadata=links.metadata(f"{PATH}/{quote(one.transactional_id, safe='')}"),
+        cluster_id=links.cluster_id,
+        transactional_id=one.transactional_id,
+        state=one.state.label,
+        coordinator_id=entry.coordinator_id,
+        producer_id=one.producer.producer_id,
+        producer_epoch=one.producer.epoch,
+        timeout_ms=one.timeout_ms,
+        open_ms=None if one.is_idle or one.start_ms == NO_TIME else max(0, now_ms() - one.start_ms),
+        update_timestamp=one.update_ms,
+        partitions_count=len(one.partitions),
+    )
+
+
+def _partition(node: Node, one: TransactionPartition) -> TransactionPartitionData:
+    image, leader_id, problem = node.image, None, None
+    if image.partition(one.topic_id, one.partition) is not None:  # a deleted one needs no marker
+        condition = condition_of(image, image.topics[one.topic_id], one.partition, node.topic_defaults)
+        leader_id = condition.leader_id
+        problem = "no leader" if leader_id is None else "below min ISR" if condition.is_under_min_isr else None
+    return TransactionPartitionData(
+        topic_name=one.topic, partition_id=one.partition, leader_id=leader_id, problem=problem
+    )
+
+
+def _by_reason(unanswered: dict[int, str]) -> Iterator[str]:
+    partitions: dict[str, list[int]] = {}
+    for partition, reason in unanswered.items():
+        partitions.setdefault(reason, []).append(partition)
+    for reason, (first, *others) in partitions.items():
+        yield f"{host.TRANSACTIONS_TOPIC}-{first}{f' and {len(others)} more' if others else ''}: {reason}"

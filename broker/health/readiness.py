@@ -1,0 +1,37 @@
+"""Why a node should get no traffic, for load balancers and `kraft up`."""
+
+from kraft.quorum import MetadataQuorum
+
+
+def readiness_reasons(
+    quorum: MetadataQuorum,
+    *,
+    voter_id: int | None,
+    has_listeners: bool,
+    is_draining: bool,
+    is_registered: bool,
+    is_in_service: bool,
+    has_disk: bool,
+) -> list[str]:
+    """Empty if the node is ready. `voter_id`: its id, if it is a voter."""
+    reasons = []
+    if not has_listeners:
+        reasons.append("listeners are not open yet")
+    if is_draining:
+        reasons.append("shutting down")
+    if quorum.leader_id is None:
+        reasons.append("the metadata quorum has no leader")
+    if not is_registered:
+        reasons.append("not registered yet")
+    elif not is_in_service:
+        reasons.append("fenced: the controller has not taken this broker into service yet")
+    if voter_id is not None and not _has_committed_directory(quorum, voter_id):
+        reasons.append("the quorum has not let this voter's new metadata directory in yet")
+    if not has_disk:
+        reasons.append("every log directory is offline")
+    return reasons
+
+
+def _has_committed_directory(quorum: MetadataQuorum, voter_id: int) -> bool:
+    """False for a voter with a new, empty directory: it does not count until it has caught up (S16)."""
+    return all(voter.directory_ok for voter in quorum.status().voters if voter.node_id == voter_id)

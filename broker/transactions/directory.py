@@ -1,0 +1,242 @@
+"""The transactional ids of all coordinators, for operators: any broker asks, and each answers for its shards.
+
+An answer names every shard that it lacks, with the reason, so "unknown to all coordinators" is never a guess. A shard
+answers only in the leader epoch that the asking broker knows, or in a later one.
+"""
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Collection, Iterator
+from typing import Final, NamedTuple
+from uuid import UUID
+from weakref import WeakKeyDictionary
+
+from msgspec import Struct
+
+from broker.access.authorizer import Authorizer
+from broker.access.identity import Identity
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import Answer, BrokerCall
+from broker.coordination.host import HostContext
+from broker.coordination.shard import not_coordinator
+from broker.errors import OutcomeUnknownError
+from broker.transactions.host import TRANSACTIONS_TOPIC, TransactionHost
+from broker.transactions.shard import TransactionShard
+from broker.transactions.transaction import State, Transaction
+from metadata.access.acls import Operation, ResourceType
+from wire.errors import ErrorCode, RefusedError
+
+ANSWER_WAIT_S: Final = 3.0
+AT_ONCE: Final = 2_000
+"""Ids that are looked at before other tasks run."""
+POSITION_CHARACTERS: Final = 200
+PAGE_BYTES: Final = 1 << 20
+PARTITION_BYTES: Final = 50
+"""About what a partition of a transaction adds to an answer."""
+
+
+class Selection(Struct, frozen=True, kw_only=True):
+    """A page of the ids that a client may describe."""
+
+    client: Identity
+    states: frozenset[State]
+    contains: str
+    after: str
+    """A `position_of`."""
+    limit: int
+
+
+class Entry(NamedTuple):
+    transaction: Transaction
+    coordinator_id: int
+
+
+class Findings(Struct):
+    entries: list[Entry] = []
+    total_count: int = 0
+    """Of all pages."""
+    next_after: str | None = None
+    unanswered: dict[int, str] = {}
+    """The reasons, by partition of `__transaction_state`."""
+
+    def owners(self) -> dict[tuple[UUID, int, int], Transaction]:
+        """The transactions by the markers that they will write: topic id, partition and producer id."""
+        return {
+            (place.topic_id, place.partition, one.producer.producer_id): one
+            for one, _ in self.entries
+            for place in one.partitions
+        }
+
+
+class ListIds(BrokerCall[Findings], frozen=True):
+    leader_epochs: dict[int, int]
+    selection: Selection
+
+
+class FindUnfinished(BrokerCall[Findings], frozen=True):
+    leader_epochs: dict[int, int]
+    producer_ids: frozenset[int]
+
+
+class DescribeId(BrokerCall[Transaction], frozen=True):
+    transactional_id: str
+
+
+def position_of(transactional_id: str) -> str:
+    """The id's place in the order of pages; unlike the longest ids, it fits into a URL."""
+    if len(transactional_id) <= POSITION_CHARACTERS:
+        return transactional_id
+    return transactional_id[:POSITION_CHARACTERS] + hashlib.sha256(transactional_id.encode()).hexdigest()
+
+
+async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answer]) -> Answer:
+    """Make a call that changes nothing; raises RefusedError. Its timeout leaves the connection to other calls."""
+    try:
+        async with asyncio.timeout(ANSWER_WAIT_S):
+            return await calls.call(broker_id, call)
+    except TimeoutError:
+        raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {broker_id} does not answer") from None
+    except OutcomeUnknownError as error:
+        raise RefusedError(error.code, error.message) from None
+
+
+class TransactionDirectory:
+    """Used on the node's loop."""
+
+    def __init__(self, context: HostContext, host: TransactionHost, calls: BrokerCalls, authorizer: Authorizer) -> None:
+        self._broker_id = context.broker_id
+        self._image = context.image
+        self._host = host
+        self._calls = calls
+        self._authorizer = authorizer
+        self._unfinished: WeakKeyDictionary[TransactionShard, tuple[int, list[Transaction]]] = WeakKeyDictionary()
+        """With the log end offset at which they were found."""
+        calls.incoming.serve(ListIds, self._list_here)
+        calls.incoming.serve(FindUnfinished, self._find_here)
+        calls.incoming.serve(DescribeId, self._describe_here)
+
+    # ---- of the cluster
+
+    async def page(self, selection: Selection) -> Findings:
+        found = await self._ask_all(lambda epochs: ListIds(epochs, selection))
+        _cut(found, selection.limit)
+        return found
+
+    async def unfinished_of(self, producer_ids: Collection[int]) -> Findings:
+        """The ongoing and ending transactions of these producers."""
+        return await self._ask_all(lambda epochs: FindUnfinished(epochs, frozenset(producer_ids)))
+
+    async def describe(self, transactional_id: str) -> Entry:
+        """Raises RefusedError: TRANSACTIONAL_ID_NOT_FOUND, or one of `host.RETRIABLE`."""
+        if not self._host.has_topic:
+            reason = f"there is no transactional id {transactional_id!r}"
+            raise RefusedError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, reason)
+        broker_id = self._host.coordinator_of(transactional_id).broker_id
+        return Entry(await call_briefly(self._calls, broker_id, DescribeId(transactional_id)), broker_id)
+
+    async def _ask_all(self, call_for: Callable[[dict[int, int]], BrokerCall[Findings]]) -> Findings:
+        async def ask(broker_id: int | None, epochs: dict[int, int]) -> Findings:
+            if broker_id is None:
+                return Findings(unanswered=dict.fromkeys(epochs, "there is no leader"))
+            try:
+                return await call_briefly(self._calls, broker_id, call_for(epochs))
+            except RefusedError as refused:
+                return Findings(unanswered=dict.fromkeys(epochs, refused.message))
+
+        parts = await asyncio.gather(*(ask(*share) for share in self._leader_epochs().items()))
+        return Findings(
+            [entry for part in parts for entry in part.entries],
+            sum(part.total_count for part in parts),
+            min((part.next_after for part in parts if part.next_after is not None), default=None),
+            dict(sorted(item for part in parts for item in part.unanswered.items())),
+        )
+
+    def _leader_epochs(self) -> dict[int | None, dict[int, int]]:
+        """By leader, and by partition of `__transaction_state`."""
+        image = self._image()
+        shares: dict[int | None, dict[int, int]] = {}
+        if (topic := image.topic(TRANSACTIONS_TOPIC)) is not None:
+            for index, state in enumerate(topic.partitions):
+                leader = image.leader_of(topic, index)
+                shares.setdefault(None if leader is None else leader.broker_id, {})[index] = state.leader_epoch
+        return shares
+
+    # ---- of this broker
+
+    def shards(self) -> Iterator[TransactionShard]:
+        """The shards that answer now."""
+        return self._answering(self._leader_epochs().get(self._broker_id, {}), Findings())
+
+    def unfinished_in(self, shard: TransactionShard) -> list[Transaction]:
+        """Its ongoing and ending transactions; costs nothing while its log does not grow."""
+        end_offset = shard.replica.log.log_end_offset
+        known = self._unfinished.get(shard)
+        if known is None or known[0] != end_offset:
+            with_partitions = [one for one in shard.core.transactions.values() if one.partitions]
+            known = self._unfinished[shard] = end_offset, with_partitions
+        return known[1]
+
+    def _answering(self, leader_epochs: dict[int, int], found: Findings) -> Iterator[TransactionShard]:
+        for partition, epoch in leader_epochs.items():
+            try:
+                yield self._shard_since(partition, epoch)
+            except RefusedError as refused:
+                is_loading = refused.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+                trouble = "is still reading the log" if is_loading else "does not lead now"
+                found.unanswered[partition] = f"broker {self._broker_id} {trouble}"
+
+    def _shard_since(self, partition: int, leader_epoch: int) -> TransactionShard:
+        shard = self._host.shard_at(partition)
+        if shard.leader_epoch < leader_epoch:
+            raise not_coordinator()
+        return shard
+
+    async def _describe_here(self, asked: DescribeId) -> Transaction:
+        return self._host.describe(asked.transactional_id)
+
+    async def _find_here(self, asked: FindUnfinished) -> Findings:
+        found = Findings()
+        for shard in self._answering(asked.leader_epochs, found):
+            wanted = (one for one in self.unfinished_in(shard) if one.producer.producer_id in asked.producer_ids)
+            found.entries += [Entry(one, self._broker_id) for one in wanted]
+            await asyncio.sleep(0)
+        return found
+
+    async def _list_here(self, asked: ListIds) -> Findings:
+        found, selection = Findings(), asked.selection
+        for shard in self._answering(asked.leader_epochs, found):
+            known = list(shard.core.transactions.values())
+            for at in range(0, len(known), AT_ONCE):
+                self._select(known[at : at + AT_ONCE], selection, found)
+                if len(found.entries) > 2 * selection.limit:
+                    _cut(found, selection.limit)
+                await asyncio.sleep(0)
+        _cut(found, selection.limit)
+        return found
+
+    def _select(self, transactions: list[Transaction], selection: Selection, found: Findings) -> None:
+        for one in transactions:
+            name = one.transactional_id
+            if one.state in selection.states and selection.contains in name and self._may_see(selection.client, name):
+                found.total_count += 1
+                position = position_of(name)
+                if position > selection.after and (found.next_after is None or position < found.next_after):
+                    found.entries.append(Entry(one, self._broker_id))
+
+    def _may_see(self, client: Identity, name: str) -> bool:
+        return self._authorizer.is_off or self._authorizer.may(
+            client, Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, name, logs_refusal=False
+        )
+
+
+def _cut(found: Findings, limit: int) -> None:
+    """Sort the entries and keep one page. It ends at `next_after` at the latest: beyond it entries are missing."""
+    found.entries.sort(key=lambda entry: position_of(entry.transaction.transactional_id))
+    size_bytes = 0
+    for count, (one, _) in enumerate(found.entries[:-1], 1):
+        size_bytes += len(one.transactional_id) + PARTITION_BYTES * len(one.partitions)
+        position = position_of(one.transactional_id)
+        if count == limit or size_bytes >= PAGE_BYTES or position == found.next_after:
+            del found.entries[count:]
+            found.next_after = position
+            return

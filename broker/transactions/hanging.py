@@ -1,0 +1,189 @@
+"""Finds the transactions that do not end by themselves (T3), among this broker's partitions and transactional ids.
+
+Advice for operators: no decision depends on it. A trouble counts once it has lasted `LASTING_MS` on the monotonic
+clock under one leader, so neither a long transaction nor a failover is reported. Nothing runs in a cluster that has
+never had a transaction.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from broker.coordination.host import HostContext
+from broker.event_log import logger
+from broker.replication.replica import Replica
+from broker.transactions.directory import TransactionDirectory, call_briefly
+from broker.transactions.host import TRANSACTIONS_TOPIC
+from broker.transactions.transaction import State
+from logstore.log_answers import OpenTransaction
+from metadata.broker_reports import HangingCause, HangingTransactions, sum_hanging
+from metadata.delta import Delta
+from metadata.image import Image
+from wire.errors import RefusedError
+
+CHECK_INTERVAL_S: Final = 5.0
+SUSPECT_MS: Final = 5_000
+"""Coordinators are asked about transactions that have been open this long."""
+LASTING_MS: Final = 30_000
+LISTED_MAX: Final = 100
+"""Of one broker, in an answer and in the log."""
+AT_ONCE: Final = 200
+
+
+class Hanging(Struct, frozen=True, kw_only=True):
+    """A leader knows the first offset; a coordinator knows the id, and names its own partition."""
+
+    cause: HangingCause
+    topic: str
+    partition: int
+    producer_id: int
+    first_offset: int | None = None
+    transactional_id: str | None = None
+
+
+class HangingList(NamedTuple):
+    first: list[Hanging]
+    total_count: int
+
+
+class ListHanging(BrokerCall[HangingList], frozen=True):
+    pass
+
+
+class _Suspect(NamedTuple):
+    """Equal in two checks if nothing has moved between them."""
+
+    transaction: Hanging
+    stage: Hashable
+    allowed_ms: int = 0
+
+
+def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
+    """Those of a leader, oldest first. None if its disk can't read them, which health reports by itself."""
+    if not replica.is_leader or replica.is_cut_off:
+        return []
+    try:
+        return replica.log.open_transactions()
+    except RefusedError:
+        return []
+
+
+class HangingWatch:
+    """Used on the node's loop."""
+
+    def __init__(
+        self,
+        context: HostContext,
+        directory: TransactionDirectory,
+        calls: BrokerCalls,
+        replicas: Callable[[], list[Replica]],
+    ) -> None:
+        self.summary: tuple[HangingTransactions, ...] = ()
+        """Of the last check, by cause."""
+        self._context = context
+        self._directory = directory
+        self._calls = calls
+        self._replicas = replicas
+        self._hanging: list[Hanging] = []
+        self._since_ms: dict[_Suspect, float] = {}
+        self._has_topic = asyncio.Event()
+        calls.incoming.serve(ListHanging, self._list_here)
+
+    def on_image_change(self, image: Image, _: Delta) -> None:
+        if image.topic(TRANSACTIONS_TOPIC) is not None:
+            self._has_topic.set()
+
+    async def run(self) -> None:
+        await self._has_topic.wait()
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            await self.check()
+
+    async def check(self) -> None:
+        suspects = [*await self._in_partitions(), *await self._at_coordinators()]
+        now_ms, before = self._context.shards.clock.monotonic_ms(), set(self._hanging)
+        self._since_ms = {one: self._since_ms.get(one, now_ms) for one in suspects}
+        self._hanging = [
+            one.transaction for one, ms in self._since_ms.items() if now_ms - ms >= one.allowed_ms + LASTING_MS
+        ]
+        self._summarize()
+        for one in [one for one in self._hanging if one not in before][:LISTED_MAX]:
+            log = f"{one.topic}-{one.partition}"
+            logger().warning("transaction hangs", cause=one.cause.value, log=log, producer_id=one.producer_id)
+
+    def on_aborted(self, replica: Replica, producer_id: int) -> None:
+        """An operator has ended an orphan, and must not see it until the next check."""
+        ended = replica.topic, replica.partition, producer_id
+        self._hanging = [one for one in self._hanging if (one.topic, one.partition, one.producer_id) != ended]
+        self._summarize()
+
+    def _summarize(self) -> None:
+        self.summary = sum_hanging(
+            HangingTransactions(one.cause, 1, one.topic, one.partition, one.producer_id) for one in self._hanging
+        )
+
+    async def _in_partitions(self) -> list[_Suspect]:
+        old: list[tuple[Replica, OpenTransaction]] = []
+        for number, replica in enumerate(self._replicas(), 1):
+            old += [(replica, one) for one in open_transactions_of(replica) if one.open_ms >= SUSPECT_MS]
+            if number % AT_ONCE == 0:
+                await asyncio.sleep(0)
+        if not old:
+            return []
+        found = await self._directory.unfinished_of([one.producer_id for _, one in old])
+        owners = found.owners()
+        return [
+            _Suspect(
+                Hanging(
+                    cause=HangingCause.NO_COORDINATOR if found.unanswered else HangingCause.ORPHANED,
+                    topic=replica.topic,
+                    partition=replica.partition,
+                    producer_id=one.producer_id,
+                    first_offset=one.first_offset,
+                ),
+                replica.key,
+            )
+            for replica, one in old
+            if (*replica.key, one.producer_id) not in owners
+        ]
+
+    async def _at_coordinators(self) -> list[_Suspect]:
+        suspects = []
+        for shard in self._directory.shards():
+            for one in self._directory.unfinished_in(shard):
+                is_ongoing = one.state is State.ONGOING
+                hanging = Hanging(
+                    cause=HangingCause.OVERDUE if is_ongoing else HangingCause.UNFINISHED,
+                    topic=TRANSACTIONS_TOPIC,
+                    partition=shard.replica.partition,
+                    producer_id=one.producer.producer_id,
+                    transactional_id=one.transactional_id,
+                )
+                stage = shard, one.producer, one.start_ms  # a new shard starts the timeout again
+                suspects.append(_Suspect(hanging, stage, one.timeout_ms if is_ongoing else 0))
+            await asyncio.sleep(0)
+        return suspects
+
+    async def _list_here(self, _: ListHanging) -> HangingList:
+        return HangingList(self._hanging[:LISTED_MAX], len(self._hanging))
+
+    async def list_all(self) -> tuple[HangingList, list[str]]:
+        """What the brokers have found, and why some can't be asked."""
+        unanswered: list[str] = []
+
+        async def ask(broker_id: int) -> HangingList:
+            try:
+                return await call_briefly(self._calls, broker_id, ListHanging())
+            except RefusedError as refused:
+                unanswered.append(refused.message)
+                return HangingList([], 0)
+
+        brokers = sorted(self._context.image().brokers.items()) if self._has_topic.is_set() else []
+        unanswered += [f"broker {broker_id} is fenced" for broker_id, broker in brokers if broker.fenced]
+        parts = await asyncio.gather(*(ask(broker_id) for broker_id, broker in brokers if not broker.fenced))
+        first = [one for part in parts for one in part.first]
+        return HangingList(first, sum(part.total_count for part in parts)), sorted(unanswered)

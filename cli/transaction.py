@@ -1,0 +1,186 @@
+"""`kraft transaction`: list, describe and abort transactions."""
+
+import sys
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import click
+
+from cli.client.cluster_partitions import Row, name_of, parse_partition, topic_path, without_links
+from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.completion import complete_partitions, complete_transactions
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, table_lines
+
+_HERE: Final = "cli.transaction"
+COMMANDS: Final = {
+    "list": (f"{_HERE}:list_transactions", "List transactional ids, or the transactions that hang."),
+    "describe": (f"{_HERE}:describe", "Show a transaction with its partitions."),
+    "abort": (f"{_HERE}:abort", "Abort a transaction, so that readers go on."),
+}
+TRANSACTIONS: Final = f"{CLUSTER}/transactions"
+PAGE_MAX: Final = 1_000
+
+
+@click.group(cls=LazyGroup, lazy=COMMANDS)
+def transaction() -> None:
+    """List, describe and abort transactions."""
+
+
+def _path(name: str) -> str:
+    if not name:
+        raise click.UsageError("A transactional id can't be empty: kraft transaction list shows them.")
+    return f"{TRANSACTIONS}/{segment(name)}"
+
+
+def _duration(ms: int | None) -> str:
+    if ms is None:
+        return "-"
+    length_ms, unit = (3_600_000, "h") if ms >= 7_200_000 else (60_000, "min") if ms >= 120_000 else (1000, "s")
+    return f"{round(ms / length_ms, 1):g} {unit}"
+
+
+# -- list -------------------------------------------------------------------------------------------------------------
+
+_COLUMNS: Final = (
+    Column("TRANSACTIONAL-ID", "transactional_id"),
+    Column("STATE", "state"),
+    Column("OPEN-FOR", lambda row: _duration(row["open_ms"])),
+    Column("TIMEOUT", lambda row: _duration(row["timeout_ms"]), spare=1),
+    Column("#PARTITIONS", "partitions_count", spare=2),
+    Column("PRODUCER-ID", "producer_id"),
+    Column("EPOCH", "producer_epoch", wide=True),
+    Column("COORDINATOR", "coordinator_id", wide=True),
+)
+_HANGING_COLUMNS: Final = (
+    Column("CAUSE", "cause"),
+    Column("PARTITION", name_of),
+    Column("PRODUCER-ID", "producer_id"),
+    Column("FIRST-OFFSET", "first_offset", spare=1),
+    Column("TRANSACTIONAL-ID", "transactional_id"),
+)
+
+
+@command("list", only_prints=True)
+@click.argument("text", required=False)
+@click.option("--open", "only_open", is_flag=True, help="Only ids whose transaction is ongoing or ending.")
+@click.option("--hanging", is_flag=True, help="Show the transactions that do not end by themselves, and what helps.")
+@click.option("--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="How many to show.")
+def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit: int) -> None:
+    """List transactional ids, or those that contain TEXT; with -q the ids only.
+
+    If a broker can't be asked, the rest is shown and the exit code is 5.
+    """
+    if hanging and (only_open or text):
+        raise click.UsageError("--hanging takes neither --open nor TEXT.")
+    invocation = current()
+    client = HttpClient.of(invocation)
+    filters = ("&state=open" if only_open else "") + (f"&contains={segment(text)}" if text else "")
+    path = f"{CLUSTER}/hanging-transactions" if hanging else f"{TRANSACTIONS}?limit={min(limit, PAGE_MAX)}{filters}"
+    rows, total, unanswered = _read_pages(client, path, limit)
+    if rows or invocation.is_machine_readable:
+        (_print_hanging if hanging else _print_ids)(invocation, rows)
+    elif not unanswered:
+        nothing = "No such transactional ids." if filters else client.empty_text("transactional ids", ".")
+        invocation.notice("No transaction hangs." if hanging else nothing)
+    if total > len(rows):
+        click.echo(f"These are {len(rows):,} of {total:,}{'' if hanging else ': give TEXT, or --limit'}.", err=True)
+    if unanswered:
+        raise Failure(f"the list may lack some: {'; '.join(unanswered)}", ExitCode.UNAVAILABLE)
+
+
+def _read_pages(client: HttpClient, path: str, limit: int) -> tuple[list[Row], int, list[str]]:
+    """Return the first rows, how many there are, and why some may be missing."""
+    rows: list[Row] = []
+    unanswered: set[str] = set()
+    while True:
+        page = client.get(path)
+        rows += map(without_links, page["data"])
+        unanswered.update(page["unanswered"])
+        if len(rows) >= limit or page["metadata"]["next"] is None:
+            return rows[:limit], page["total_count"], sorted(unanswered)
+        path = f"{TRANSACTIONS}?{urlsplit(page['metadata']['next']).query}"
+
+
+def _print_ids(invocation: Invocation, rows: list[Row]) -> None:
+    if invocation.quiet and not invocation.is_machine_readable:
+        for name in (row["transactional_id"] for row in rows):
+            click.echo(printable(name) if sys.stdout.isatty() else name, color=True)  # else click strips escapes
+    else:
+        print_rows(invocation, _COLUMNS, rows)
+
+
+def _print_hanging(invocation: Invocation, rows: list[Row]) -> None:
+    print_rows(invocation, _HANGING_COLUMNS, rows)
+    if not invocation.is_machine_readable:
+        for advice in dict.fromkeys(row["advice"] for row in rows):
+            invocation.notice(f"  - {advice}")
+
+
+# -- describe ---------------------------------------------------------------------------------------------------------
+
+_PARTITION_COLUMNS: Final = (Column("PARTITION", name_of), Column("LEADER", "leader_id"), Column("PROBLEM", "problem"))
+
+
+@command(only_prints=True)
+@click.argument("name", metavar="ID", shell_complete=complete_transactions)
+def describe(*, name: str) -> None:
+    """Show a transactional id, the partitions of its open transaction, and which of them take no marker now."""
+    invocation = current()
+    found = without_links(HttpClient.of(invocation).get(_path(name)))
+    print_document(invocation, found, _description(found))
+
+
+def _description(found: Mapping[str, Any]) -> Iterator[str]:
+    yield facts_line([f"{one.heading.strip('#').title().replace('-', '')}: {one.text(found)}" for one in _COLUMNS])
+    if cells := [[column.text(row) for column in _PARTITION_COLUMNS] for row in found["partitions"]]:
+        yield from table_lines([column.heading for column in _PARTITION_COLUMNS], cells)
+
+
+# -- abort ------------------------------------------------------------------------------------------------------------
+
+
+@command()
+@click.argument("name", metavar="[ID]", required=False, shell_complete=complete_transactions)
+@click.option("--partition", metavar="TOPIC-N", shell_complete=complete_partitions, help="Where an orphan is open.")
+@click.option("--producer-id", type=click.IntRange(min=0), metavar="N", help="The orphan's producer.")
+def abort(*, name: str | None, partition: str | None, producer_id: int | None) -> None:
+    """Abort a transaction: readers of committed records skip its records and go on. This can't be undone.
+
+    \b
+      kraft transaction abort billing-1
+      kraft transaction abort --partition orders-0 --producer-id 7
+
+    The first form aborts all of an ongoing transaction, as its timeout would. The second is for an orphan, which
+    `kraft transaction list --hanging` shows; it is refused if a coordinator has the transaction or can't be asked.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    if name is not None and partition is None and producer_id is None:
+        _abort_by_id(current(), name)
+    elif name is None and partition is not None and producer_id is not None:
+        _abort_orphan(current(), *parse_partition(partition), producer_id)
+    else:
+        raise click.UsageError("Give either a transactional id, or --partition and --producer-id.")
+
+
+def _abort_by_id(invocation: Invocation, name: str) -> None:
+    path, shown = f"{_path(name)}/abort", printable(name)
+    invocation.confirm(f"Abort the transaction of '{shown}'?")
+    found = without_links(HttpClient.of(invocation).request("POST", path).document())
+    lines = [f"The transaction of '{shown}' is aborted."]
+    if found["state"] == "PrepareAbort":
+        partitions = count(found["partitions_count"], "partition")
+        lines += [f"It is not complete yet in its {partitions}:", *_description(found)]
+    print_document(invocation, found, [] if invocation.quiet else lines)
+
+
+def _abort_orphan(invocation: Invocation, topic: str, partition: int, producer_id: int) -> None:
+    which = f"transaction of producer {producer_id} in {printable(topic)}-{partition}"
+    invocation.confirm(f"Abort the {which}?")
+    path = f"{topic_path(topic)}/partitions/{partition}/hanging-transactions:abort"
+    found = HttpClient.of(invocation).send("POST", path, {"producer_id": producer_id}, retry=False)
+    line = f"The {which} is aborted, from offset {found['first_offset']} on."
+    print_document(invocation, found, [] if invocation.quiet else [line])

@@ -1,0 +1,41 @@
+"""An operator finds transactions in the console, and aborts an ongoing one and an orphan."""
+
+import pytest
+from playwright.async_api import expect
+
+from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
+from tests.api.http.real_groups import group_cluster
+from tests.broker.nodes import PATIENT
+
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
+NAME = "billing/<b>{1}</b>?%2F"
+
+
+async def abort(tab):
+    await tab.get_by_role("button", name="Abort…").click()
+    await tab.get_by_role("button", name="Abort", exact=True).click()
+    await expect(tab.get_by_role("dialog")).to_have_count(0)
+
+
+async def test_transactions_are_found_and_aborted(tab, tmp_path, monkeypatch):
+    hang_at_once(monkeypatch)
+    async with group_cluster(tmp_path, settings=PATIENT) as api:
+        await api.ready("orders", 1, replicas=3)
+        transactions = await Transactions(api.cluster).start()
+        await transactions.commit("shipping", await transactions.begin("shipping", "orders"))
+        await transactions.begin(NAME, "orders")
+        await transactions.write(UNKNOWN_PRODUCER, "orders")
+        await transactions.check()
+
+        await tab.goto(api.cluster.url("/console/transactions"))
+        await expect(tab.get_by_role("row", name="shipping")).to_contain_text("CompleteCommit")
+        await expect(tab.get_by_text("producer 4242 hangs")).to_be_visible()
+        await abort(tab)
+        await expect(tab.get_by_text("producer 4242 hangs")).to_have_count(0)
+        await tab.get_by_role("button", name="Open", exact=True).click()
+        await expect(tab.get_by_role("row", name="shipping")).to_have_count(0)
+        await tab.get_by_role("link", name=NAME).click()
+        await expect(tab.get_by_role("row", name="orders-0")).to_be_visible()
+        await abort(tab)
+        await expect(tab.get_by_text("CompleteAbort")).to_be_visible()
+        assert 6 == transactions.replica("orders").last_stable_offset
