@@ -49,7 +49,7 @@ function openList(root, route) {
     columns: [
       { title: "Id", cell: linkTo, order: (one) => one.transactional_id },
       { title: "State", cell: stateBadge, width: "150px", order: (one) => one.state },
-      { title: "Open for", cell: (one) => duration(one.open_ms), isNumber: true, width: "90px", order: (one) => one.open_ms ?? -1 },
+      { title: "Open for", cell: (one) => duration(one.open_ms), isNumber: true, isWide: true, width: "90px", order: (one) => one.open_ms ?? -1 },
       { title: "Timeout", cell: (one) => duration(one.timeout_ms), isNumber: true, isWide: true, width: "90px" },
       { title: "Partitions", cell: (one) => count(one.partitions_count), isNumber: true, isWide: true, width: "100px" },
       { title: "Producer", cell: (one) => String(one.producer_id), isNumber: true, isWide: true, width: "100px" },
