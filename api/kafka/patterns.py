@@ -1,6 +1,6 @@
 """Match names against a client's regular expression, in RE2's syntax as in Kafka.
 
-RE2 takes linear time and releases the GIL; with Python's `re` one pattern could stop the node. It is the extra
+RE2 takes linear time and matches without the GIL; with Python's `re` one pattern could stop the node. It is the extra
 `patterns` of the package, since it lacks wheels for some platforms.
 """
 
@@ -11,7 +11,8 @@ from typing import Final
 
 from wire.errors import ErrorCode, RefusedError
 
-PATTERN_LENGTH_MAX: Final = 1_000
+PATTERN_LENGTH_MAX: Final = 256
+"""RE2 holds the GIL while it parses: about 0.1 ms for each character of the worst patterns."""
 MEMORY_BYTES_MAX: Final = 256 * 1024
 """Of a compiled pattern; it also bounds the time to compile, and the time for each character of a name."""
 TURN_CPU_S: Final = 0.02

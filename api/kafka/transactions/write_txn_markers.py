@@ -10,6 +10,8 @@ from typing import Final
 from api.kafka.context import Caller, KafkaNode
 from api.kafka.leaders import NO_EPOCH, code_by_name
 from api.kafka.transactions.client_checks import partition_error
+from broker.access.audit import REQUESTER
+from broker.access.changes import LISTED_MAX, log_change
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.host import RETRIABLE
 from wire.errors import ErrorCode, RefusedError
@@ -30,11 +32,13 @@ NEW_EPOCH_TRANSACTION_VERSION: Final = 2
 def handle(
     caller: Caller, _: RequestHeader, request: WriteTxnMarkersRequest
 ) -> asyncio.Future[WriteTxnMarkersResponse]:
-    return asyncio.ensure_future(_answer(caller.listener.context.node, request))
+    return asyncio.ensure_future(_answer(caller, request))
 
 
-async def _answer(node: KafkaNode, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
+async def _answer(caller: Caller, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
     """One result for each producer id, since clients look them up by it."""
+    REQUESTER.set(caller.identity)
+    node = caller.listener.context.node
     by_producer: dict[int, list[WritableTxnMarkerTopicResult]] = {}
     for marker in request.markers:
         by_producer.setdefault(marker.producer_id, []).extend(await _results(node, marker))
@@ -51,6 +55,7 @@ async def _results(node: KafkaNode, marker: WritableTxnMarker) -> list[WritableT
     valid = [one for one, code in codes.items() if not code]
     partitions = tuple(MarkedPartition(image.topic_ids[name], index, NO_EPOCH) for name, index in valid)
     codes.update(zip(valid, await _write(node, marker, partitions), strict=True))
+    _audit(marker, codes)
     return [
         WritableTxnMarkerTopicResult(
             topic.name,
@@ -71,3 +76,16 @@ async def _write(node: KafkaNode, asked: WritableTxnMarker, partitions: tuple[Ma
         return [refused.code] * len(partitions)
     # The offsets topic answers as a coordinator, but the sender looks for a leader.
     return [ErrorCode.NOT_LEADER_OR_FOLLOWER if code in RETRIABLE else code_by_name(ErrorCode(code)) for code in codes]
+
+
+def _audit(marker: WritableTxnMarker, codes: dict[tuple[str, int], ErrorCode]) -> None:
+    """Log who ended a transaction without its coordinator, once for each outcome."""
+    for outcome in sorted(set(codes.values()) - {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}):
+        partitions = [f"{name}-{index}" for (name, index), code in codes.items() if code is outcome]
+        change = {
+            "change": f"write {'commit' if marker.transaction_result else 'abort'} marker",
+            "producer_id": marker.producer_id,
+            "partitions": partitions[:LISTED_MAX],
+            "count": len(partitions),
+        }
+        log_change(change, outcome.name if outcome else "done")

@@ -1,0 +1,178 @@
+"""What the conversations with one open Kafka cannot show: order, rights, several nodes, and Kraft's own refusals."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from broker.transactions.transaction import HTTP_ID_PREFIX
+from metadata.access.acls import Operation, ResourceType
+from metadata.requests import SetMetadataVersionRequest
+from tests.api.kafka.messages import batch, produce
+from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.rights import CLOSED, allow, connect_as, coordinate, set_acls
+from tests.api.kafka.transactions.conversation import KRAFT_SETTINGS
+from tests.api.kafka.transactions.steps import Steps
+from tests.clusters import RealCluster
+from wire.answer_errors import error_codes
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from wire.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+)
+from wire.messages.describe_transactions import DescribeTransactionsRequest
+from wire.messages.end_txn import EndTxnRequest
+from wire.messages.init_producer_id import InitProducerIdRequest
+from wire.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
+
+PARTITION = [AddPartitionsToTxnTopic("t", [0])]
+OFFSET = [TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(0, 7)])]
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    async with RealCluster(tmp_path, settings=KRAFT_SETTINGS) as made:
+        yield made
+
+
+async def prepared(client: RawClient, name: str = "t") -> Steps:
+    steps = Steps(client, name)
+    await steps.prepare()
+    return steps
+
+
+async def codes_of_a_transaction(steps: Steps) -> set[str]:
+    answers = [await steps.init(), await steps.add(), await steps.add(v=5), await steps.add_offsets()]
+    answers += [await steps.send_offset(v=5), await steps.commit(v=5)]
+    return {answer.removeprefix("0 ") for answer in answers}
+
+
+@pytest.mark.parametrize("announces", [True, False])
+async def test_a_transaction_that_is_sent_without_waiting_takes_effect_in_its_order(cluster, client, announces):
+    steps = await prepared(client)
+    await steps.init()
+    producer = cluster.running_nodes[0].transactions.describe("t").producer
+    records = batch(b"1", producer_id=producer.producer_id, producer_epoch=0, base_sequence=0, is_transactional=True)
+    announcements = [
+        (ApiKey.ADD_PARTITIONS_TO_TXN, AddPartitionsToTxnRequest([], "t", *producer, PARTITION), 3),
+        (ApiKey.ADD_OFFSETS_TO_TXN, AddOffsetsToTxnRequest("t", *producer, "t"), 3),
+    ]
+    requests = [
+        *announcements * announces,
+        (ApiKey.PRODUCE, produce("t", records=records, transactional_id="t"), 11 if announces else 12),
+        (ApiKey.TXN_OFFSET_COMMIT, TxnOffsetCommitRequest("t", "t", *producer, topics=OFFSET), 4 if announces else 5),
+        (ApiKey.END_TXN, EndTxnRequest("t", *producer, committed=True), 4 if announces else 5),
+        (ApiKey.DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(["t"]), 0),
+    ]
+    for request in requests:
+        client.send(*request)
+    answers = [await client.answer() for _ in requests]
+    assert [] == [code for answer in answers for code in error_codes(answer)]
+    assert answers[-1].transaction_states[0].transaction_state.endswith("Commit")
+    await steps.describe()
+    assert ("stable 2 of 2, aborted nothing", "0 at 7, 1 at -1") == (await steps.read(), await steps.offsets())
+
+
+async def test_each_transaction_of_a_brokers_request_has_its_own_result(cluster, client):
+    await (await prepared(client)).init()
+    producer = cluster.running_nodes[0].transactions.describe("t").producer
+    transactions = [AddPartitionsToTxnTransaction(name, *producer, topics=PARTITION) for name in ("other", "t")]
+    answer = await client.ask(ApiKey.ADD_PARTITIONS_TO_TXN, AddPartitionsToTxnRequest(transactions))
+    found = {one.transactional_id: error_codes(one) for one in answer.results_by_transaction}
+    assert {"other": [ErrorCode.INVALID_PRODUCER_ID_MAPPING], "t": []} == found
+
+
+async def test_offsets_can_be_added_before_any_group_exists(client):
+    steps = Steps(client, "t")
+    await steps.find()
+    await steps.init()
+    assert "ok" == await steps.add_offsets()
+    assert (await steps.describe()).endswith("in __consumer_offsets:0")
+
+
+async def test_the_oldest_clients_get_no_code_that_says_loading(cluster, client):
+    """The group's coordinator cannot verify the offsets, since no broker coordinates transactions yet."""
+    await cluster.create("t")
+    await coordinate(cluster.running_nodes[0])
+    request = TxnOffsetCommitRequest("t", "t", topics=OFFSET)
+    for version, code in ((1, ErrorCode.COORDINATOR_NOT_AVAILABLE), (2, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)):
+        assert [code] == error_codes(await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, version))
+
+
+async def test_clients_cannot_use_the_ids_of_nodes(client):
+    steps = await prepared(client, f"{HTTP_ID_PREFIX}node.1.0")
+    assert {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED"} == await codes_of_a_transaction(steps)
+    assert "TRANSACTIONAL_ID_NOT_FOUND" == await steps.describe(), "operators may look"
+
+
+async def test_a_marker_is_audited_and_needs_a_producer_and_a_log_that_can_have_it(client):
+    steps = await prepared(client)
+    await steps.init()
+    refused = "__transaction_state:0 INVALID_TOPIC_EXCEPTION"
+    assert refused == await steps.marker(to="__transaction_state:0")
+    assert refused == await steps.add(v=5, to="__transaction_state:0")
+    assert "0 INVALID_REQUEST" == await steps.marker(epoch=-1)
+    with capture_logs() as events:
+        assert "0 ok" == await steps.marker()
+    (event,) = [one for one in events if one["event"] == "administrative change"]
+    assert ("write abort marker", ["t-0"], "done") == (event["change"], event["partitions"], event["outcome"])
+    assert "stable 1 of 1, aborted nothing" == await steps.read()
+
+
+async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_version):
+    node = first_version.running_nodes[0]
+    await node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
+    steps = Steps(await RawClient.connect(first_version.nodes[0].listener.port), "t")
+    await steps.create_topic()
+    assert "UNSUPPORTED_VERSION, broker -1" == await steps.find()
+    assert {"UNSUPPORTED_VERSION"} == await codes_of_a_transaction(steps) | {await steps.produce(v=12)}
+    assert ("0 UNSUPPORTED_VERSION", "nothing") == (await steps.marker(), await steps.search())
+    assert (["t"], "stable 0 of 0, aborted nothing") == (list(node.image.topic_ids), await steps.read())
+    await node.admin(SetMetadataVersionRequest(version=3), timeout_s=30)
+    assert "0 ok" == await steps.marker()
+
+
+async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
+    async with RealCluster(tmp_path, settings=[*KRAFT_SETTINGS, *CLOSED]) as cluster:
+        node, listener = cluster.running_nodes[0], cluster.nodes[0].listener
+        await prepared(await connect_as(listener, "root"))
+        await cluster.create("secret")
+        own = [
+            allow("alice", Operation.ALL, kind, "t")
+            for kind in (ResourceType.TRANSACTIONAL_ID, ResourceType.TOPIC, ResourceType.GROUP)
+        ]
+        await set_acls(node, *own)
+        alice = Steps(await connect_as(listener, "alice"), "t")
+        await alice.init()
+        assert "0 OPERATION_NOT_ATTEMPTED, secret:0 TOPIC_AUTHORIZATION_FAILED" == await alice.add(to="0,secret:0")
+        assert (await alice.describe()).startswith("Empty")
+        assert "0 ok, secret:0 TOPIC_AUTHORIZATION_FAILED" == await alice.send_offset(v=5, to="0,secret:0")
+        await set_acls(node, *own, allow("alice", Operation.CLUSTER_ACTION, ResourceType.CLUSTER))
+        assert "0 ok, secret:0 ok" == await alice.add(v=5, to="0,secret:0")
+        assert (await alice.describe()).endswith(", in 0")
+        assert "0 ok" == await alice.marker()
+
+
+async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tmp_path):
+    async with RealCluster(tmp_path, size=3, settings=KRAFT_SETTINGS) as cluster:
+        topic = await cluster.create("t", replicas=3)
+        clients = {node_id: await RawClient.connect(one.listener.port) for node_id, one in cluster.members.items()}
+        (found,) = {await Steps(client, "t").find() for client in clients.values()}
+        coordinator_id = int(found.removeprefix("ok, broker "))
+        assert "p1 epoch 0" == await Steps(clients[coordinator_id], "t").init()
+        other = clients[coordinator_id % 3 + 1]
+        for request in (
+            (ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest("t", 60_000)),
+            (ApiKey.ADD_PARTITIONS_TO_TXN, AddPartitionsToTxnRequest([], "t", 0, 0, PARTITION), 3),
+            (ApiKey.END_TXN, EndTxnRequest("t")),
+            (ApiKey.DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(["t"])),
+        ):
+            assert [ErrorCode.NOT_COORDINATOR] == error_codes(await other.ask(*request))
+        assert "nothing" == await Steps(other, "t").search()
+        follower = clients[cluster.leader(topic).node.broker_id % 3 + 1]
+        assert "0 NOT_LEADER_OR_FOLLOWER" == await Steps(follower, "t").marker()
