@@ -20,7 +20,7 @@ from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
-from wire.record_batch import check_batches
+from wire.record_batch import TRANSACTIONAL_BIT, check_batches
 
 __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 
@@ -78,7 +78,7 @@ class Replica(ReplicaRole):
             check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
         now_ms = self._context.clock.wall_ms()
         batches, fault = checked or check_append(buffer, log.config, now_ms=now_ms)
-        if batches[0].is_transactional and not in_transaction:
+        if batches[0].attributes & TRANSACTIONAL_BIT and not in_transaction:
             raise RefusedError(
                 ErrorCode.INVALID_RECORD,
                 "a transactional batch needs a transactional id: send it with one, or without the transactional bit",

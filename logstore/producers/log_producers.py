@@ -148,16 +148,16 @@ class LogProducers:
         self, segments: Segments, batches: Sequence[RecordBatch], placed: Sequence[PlacedBatch], high_watermark: int
     ) -> None:
         """Add written batches; those without a producer id are skipped."""
-        state = self.state(segments)
-        if self.is_unused and segments[0].base_offset:
+        state = self._state or self.state(segments)
+        if not self.end_offset and segments[0].base_offset:
             self.take_snapshot(segments, placed[0].base_offset)  # stores that no producer was forgotten before
         for batch, (_, base_offset, last_offset, timestamp_ms) in zip(batches, placed, strict=True):
             if batch.producer_id >= 0:
-                abort = note_batch(state, batch, base_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
+                abort = note_batch(state, batch, base_offset, last_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
                 if abort is not None:
                     self._index(segments[-1], abort)
                 # A start loads the state of a log with transactions, and reads the headers in between too.
-                self._unsaved_batches += 1 + (base_offset - self.end_offset if batch.is_transactional else 0)
+                self._unsaved_batches += 1 + (base_offset - self.end_offset if state.transactions is not None else 0)
                 self.end_offset = last_offset + 1
         if state.transactions is not None:
             self.has_transactions = True
@@ -202,7 +202,9 @@ class LogProducers:
             return  # it is in the snapshot
         if self._state is None:
             self._state = ProducerState()
-        note_batch(self._state, batch, batch.base_offset, batch.max_timestamp, now_ms=self._disk.uptime_ms)
+        note_batch(
+            self._state, batch, batch.base_offset, batch.last_offset, batch.max_timestamp, now_ms=self._disk.uptime_ms
+        )
         self._unsaved_batches += 1
 
     def end_scan(self, log_end_offset: int, *, has_gaps: bool, may_have_holes: bool) -> None:

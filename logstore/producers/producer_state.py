@@ -154,7 +154,11 @@ class ProducerState:
         batches), DUPLICATE_SEQUENCE_NUMBER (written too long ago to know the offset), INVALID_PRODUCER_EPOCH (fenced by
         a newer epoch), INVALID_TXN_STATE (not a part of its producer's open transaction).
         """
-        duplicates = self._duplicates(batches)
+        if len(batches) == 1:
+            duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
+            duplicates = None if duplicate is None else [duplicate]
+        else:
+            duplicates = self._duplicates(batches)
         if duplicates is None and self.transactions is not None:
             for batch in batches:
                 self._check_joins_transaction(batch)
@@ -192,9 +196,6 @@ class ProducerState:
             )
 
     def _duplicates(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
-        if len(batches) == 1:
-            duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
-            return None if duplicate is None else [duplicate]
         ahead: dict[int, ProducerEntry] = {}
         duplicates = []
         for batch in batches:

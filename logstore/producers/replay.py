@@ -34,7 +34,13 @@ class BrokenHeadersError(RefusedError):
 
 
 def note_batch(
-    state: ProducerState, batch: RecordBatch | BatchHead, base_offset: int, timestamp_ms: int, *, now_ms: int
+    state: ProducerState,
+    batch: RecordBatch | BatchHead,
+    base_offset: int,
+    last_offset: int,
+    timestamp_ms: int,
+    *,
+    now_ms: int,
 ) -> Abort | None:
     """Add a batch with a producer id, of which a marker must be whole; returns the transaction that it aborts."""
     attributes = batch.attributes
@@ -44,9 +50,8 @@ def note_batch(
         if marker is None:
             return None
         return state.learn_marker(marker, offset=base_offset, timestamp_ms=timestamp_ms, now_ms=now_ms)
-    delta = batch.next_offset - batch.base_offset - 1
-    last_sequence = (batch.base_sequence + delta) & SEQUENCE_MAX
-    produced = ProducedBatch(batch.base_sequence, last_sequence, base_offset, base_offset + delta, timestamp_ms)
+    last_sequence = (batch.base_sequence + last_offset - base_offset) & SEQUENCE_MAX
+    produced = ProducedBatch(batch.base_sequence, last_sequence, base_offset, last_offset, timestamp_ms)
     if attributes & TRANSACTIONAL_BIT:
         state.learn_transactional(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms)
     else:
@@ -88,7 +93,11 @@ class Replay:
                     _intact_batch(*before[head.producer_id])
             if head.producer_id >= 0:
                 before[head.producer_id] = segment, head
-                self._keep(note_batch(state, batch, head.base_offset, head.max_timestamp_ms, now_ms=self._now_ms))
+                self._keep(
+                    note_batch(
+                        state, batch, head.base_offset, due_offset - 1, head.max_timestamp_ms, now_ms=self._now_ms
+                    )
+                )
                 self.batches += 1
         if due_offset < end_offset:
             self._abort_at_loss(due_offset, end_offset)
