@@ -50,11 +50,23 @@ def decode(decoder: Decoder[T], body: bytes, *, stored: Collection[str] = ()) ->
 
     `stored`: fields whose JSON text is stored unchanged; repeated names are allowed inside them.
     """
+    value = decode_unchecked(decoder, body)
+    check_no_repeats(value, body, stored=stored)
+    return value
+
+
+def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
+    """The first half of `decode`; the caller must go on with `check_no_repeats`."""
+    return _decode(decoder, body.removeprefix(BYTE_ORDER_MARK))
+
+
+def check_no_repeats(value: object, body: bytes, *, stored: Collection[str], quotes_min: int | None = None) -> None:
+    """Refuse a repeated field. `quotes_min`: how many quotes any body has that decodes to `value`, if that is known."""
+    if quotes_min is not None and b"\\" not in body and body.count(b'"') == quotes_min:
+        return
     body = body.removeprefix(BYTE_ORDER_MARK)
-    value = _decode(decoder, body)
     if not encodes_as_given(value, body) and (repeated := repeated_field(body, stored)) is not None:
         raise bad_request(f"{_shorten(repeated)} is given twice: leave one out")
-    return value
 
 
 def _decode(decoder: Decoder[T], body: bytes) -> T:

@@ -57,3 +57,15 @@ class PartitionChoice:
                     unkeyed = self.next_partition(image, topic)
                 assigned.append(unkeyed)
         return assigned
+
+
+def are_unkeyed(records: Sequence[RecordFields]) -> bool:
+    return all(record[0] is None for record in records)
+
+
+def indexes_by_partition(assigned: list[int]) -> dict[int, list[int]]:
+    """Return the indexes of each partition's records, in their order."""
+    groups: dict[int, list[int]] = {partition: [] for partition in dict.fromkeys(assigned)}
+    for index, partition in enumerate(assigned):
+        groups[partition].append(index)
+    return groups

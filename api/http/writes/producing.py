@@ -15,6 +15,7 @@ from api.http.protocol.errors import BATCH, ApiError, Outcome, bad_request, inva
 from api.http.protocol.fields import OffsetField
 from api.http.protocol.query import Query
 from api.http.routing.context import Context
+from api.http.routing.partition_choice import are_unkeyed, indexes_by_partition
 from api.http.routing.paths import check_partition, is_forwarded, leader_headers, redirect_to_leader
 from api.http.writes.appending import (
     ACKS,
@@ -108,7 +109,7 @@ async def write(
     context, topic = produce.context, produce.topic
     if produce.options.producer is not None:
         return await _write_idempotent(produce, records, one_named_partition(named), produce.options.producer)
-    if named.count(None) == len(named) and _are_unkeyed(records):
+    if named.count(None) == len(named) and are_unkeyed(records):
         partition = context.partition_choice.next_partition(context.node.image, topic)
         return await _write_one(produce, partition, records, body_bytes)
     assigned = context.partition_choice.assign(context.node.image, topic, records, named)
@@ -120,10 +121,6 @@ async def write(
     if produce.options.expected_offset is not None:
         raise bad_request("expected_offset needs records of one partition: name the partition, or leave it out")
     return await _write_many(produce, assigned, records, body_bytes)
-
-
-def _are_unkeyed(records: Sequence[RecordFields]) -> bool:
-    return all(record[0] is None for record in records)
 
 
 async def _write_one(produce: Produce, partition: int, records: Sequence[RecordFields], body_bytes: int) -> WriteResult:
@@ -170,9 +167,7 @@ async def _write_many(
 ) -> WriteResult:
     """Append the records by partition; a record that cannot be written does not affect the others."""
     errors: dict[int, ApiError] = {}
-    groups: dict[int, list[int]] = {}
-    for index, partition in enumerate(assigned):
-        groups.setdefault(partition, []).append(index)
+    groups = indexes_by_partition(assigned)
     written = WriteResult(assigned, [-1] * len(records), [-1] * len(records), errors, {})
     await asyncio.gather(*(_write_group(produce, group, records, body_bytes, written) for group in groups.values()))
     return written
@@ -245,9 +240,11 @@ def _store_result(written: WriteResult, group: list[int], appended: AppendResult
     offsets, times = written.offsets, written.append_times_ms
     assert isinstance(offsets, list)
     assert isinstance(times, list)
-    for position, index in enumerate(group):
-        offsets[index] = appended.base_offset + position
-        times[index] = appended.timestamp_ms
+    for offset, index in enumerate(group, appended.base_offset):
+        offsets[index] = offset
+    if appended.timestamp_ms >= 0:
+        for index in group:
+            times[index] = appended.timestamp_ms
     written.leaders[appended.leader.broker_id] = appended.leader
 
 

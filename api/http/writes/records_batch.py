@@ -3,37 +3,32 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import compress
 from typing import TYPE_CHECKING
 
-from msgspec import UNSET
+from msgspec.json import encode
 
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError
 from api.http.protocol.fields import date_time
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of, now_ms
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
+from api.http.writes.batch_entries import BatchEntries
+from api.http.writes.json_rows import join_rows, json_column, text_column
 from api.http.writes.producing import ProduceQuery, check_count, open_produce, produce_route, write
-from api.http.writes.records_v3 import (
-    STORED,
-    ProduceBatchResponse,
-    ProduceBatchResponseSuccessEntry,
-    batch_decoder,
-    failure,
-    fields_of,
-    named_partitions,
-)
+from api.http.writes.records_v3 import STORED, ProduceBatchResponse, batch_decoder, failure
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Sequence
 
     from aiohttp import web
 
+    from api.http.writes.json_rows import Column
     from api.http.writes.producing import Produce, WriteResult
-    from api.http.writes.records_v3 import EntryV3
-    from wire.record_batch import RecordFields
+    from api.http.writes.records_v3 import ReceiptTime
 
 
 @produce_route
@@ -42,52 +37,56 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
     topic = await find_topic(context, request)
     produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
     body = await read_body(request, context.settings)
-    entries = json_guard.decode(batch_decoder, body, stored=STORED).entries
-    _check_entries(produce, entries)
-    records = fields_of(entries, now_ms())
-    written = await write(produce, records, named_partitions(entries), body_bytes=len(body))
-    successes = _successes(produce, entries, records, written)
-    failures = [failure(entries[index].id, error) for index, error in sorted(written.errors.items())]
-    return json_reply(ProduceBatchResponse(successes, failures), status=207, headers=written.headers(context))
+    batch = json_guard.decode_unchecked(batch_decoder, body)
+    entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())  # more are refused below
+    json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
+    _check_count(produce, len(batch.entries))
+    _check_ids(entries.ids)
+    written = await write(produce, entries.records, entries.named_partitions, body_bytes=len(body))
+    return body_reply(_receipts(produce, entries, written), status=207, headers=written.headers(context))
 
 
-def _check_entries(produce: Produce, entries: list[EntryV3]) -> None:
-    check_count(produce, len(entries), "entries")
+def _check_count(produce: Produce, count: int) -> None:
+    check_count(produce, count, "entries")
     limit = produce.context.settings.batch_entries_max
-    if len(entries) > limit:
-        raise ApiError(422, BATCH, f"entries has {len(entries)} items, at most {limit} are allowed: send fewer")
-    if len({entry.id for entry in entries}) != len(entries):
-        twice, _ = Counter(entry.id for entry in entries).most_common(1)[0]
+    if count > limit:
+        raise ApiError(422, BATCH, f"entries has {count} items, at most {limit} are allowed: send fewer")
+
+
+def _check_ids(ids: list[str]) -> None:
+    if len(set(ids)) != len(ids):
+        twice, _ = Counter(ids).most_common(1)[0]
         raise ApiError(422, BATCH, f"the id {twice!r} is given to two entries: each needs its own")
 
 
-def _successes(
-    produce: Produce, entries: list[EntryV3], records: list[RecordFields], written: WriteResult
-) -> list[ProduceBatchResponseSuccessEntry]:
-    cluster_id, topic, errors = produce.context.node.cluster_id, produce.topic.name, written.errors
-    duplicate = written.is_duplicate or UNSET
-    rows: Iterable[tuple[EntryV3, RecordFields, int, int, int]] = zip(
-        entries, records, written.partitions, written.offsets, written.append_times_ms, strict=True
-    )
-    if errors:
-        rows = (row for index, row in enumerate(rows) if index not in errors)
-    receipts = [
-        ProduceBatchResponseSuccessEntry(
-            entry.id,
-            200,
-            cluster_id,
-            topic,
-            partition,
-            offset,
-            timestamp if appended_ms < 0 else appended_ms,
-            entry.key.receipts[len(key or b"")] if entry.key else None,
-            entry.value.receipts[len(value or b"")] if entry.value else None,
-            duplicate,
-        )
-        for entry, (key, value, _, timestamp), partition, offset, appended_ms in rows
+def _receipts(produce: Produce, entries: BatchEntries, written: WriteResult) -> bytes:
+    """Return the encoded `ProduceBatchResponse`."""
+    errors, count = written.errors, len(entries.ids)
+    failures = [failure(entries.ids[index], error) for index, error in sorted(errors.items())]
+    if len(errors) == count:
+        return encode(ProduceBatchResponse([], failures))
+    place = encode(produce.context.node.cluster_id), encode(produce.topic.name)
+    columns: list[Column] = [
+        *(b'{"id":', json_column(entries.ids)),
+        b',"error_code":200,"cluster_id":%b,"topic_name":%b' % place,
+        *(b',"partition_id":', json_column(written.partitions)),
+        *(b',"offset":', json_column(written.offsets)),
+        *(b',"timestamp":', json_column(_times(produce, entries.timestamps_ms, written.append_times_ms))),
+        *(b',"key":', text_column(entries.keys.receipts)),
+        *(b',"value":', text_column(entries.values.receipts)),
+        b',"duplicate":true}' if written.is_duplicate else b"}",
     ]
-    if produce.context.settings.receipts_have_date_times:
-        for receipt in receipts:
-            assert isinstance(receipt.timestamp, int)
-            receipt.timestamp = date_time(receipt.timestamp)
-    return receipts
+    if errors:
+        is_written = [index not in errors for index in range(count)]
+        columns = [one if isinstance(one, bytes) else list(compress(one, is_written)) for one in columns]
+    after = b'],"failures":%b}' % encode(failures)
+    return join_rows(columns, count - len(errors), before=b'{"successes":[', after=after)
+
+
+def _times(produce: Produce, times_ms: list[int], append_times_ms: Sequence[int]) -> Sequence[ReceiptTime]:
+    if append_times_ms.count(-1) < len(times_ms):
+        times_ms = [own if appended < 0 else appended for own, appended in zip(times_ms, append_times_ms, strict=True)]
+    if not produce.context.settings.receipts_have_date_times:
+        return times_ms
+    texts = {time_ms: date_time(time_ms) for time_ms in set(times_ms)}
+    return [texts[time_ms] for time_ms in times_ms]

@@ -126,7 +126,7 @@ def fields_of(
     """Convert records to the fields of a record batch: key, value, headers and timestamp."""
     return [
         (
-            content(record.key),
+            None if record.key is UNSET else content(record.key),
             content(record.value),
             header_fields(record.headers) if record.headers else (),
             now_ms if record.timestamp is UNSET else timestamp_ms(record.timestamp, now_ms),

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import UNSET
 
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import body_reply, json_reply
+from api.http.writes.json_rows import join_rows, json_column
 from api.http.writes.records_v2 import OffsetsV2, OffsetV2
 
 if TYPE_CHECKING:
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:
     errors = written.errors
+    if not errors:
+        return body_reply(_all_written(written), headers=written.headers(produce.context))
     if len(errors) == len(written.offsets):
         raise errors[0]
     offsets = [
@@ -30,6 +33,18 @@ async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:
         offsets[index] = _failure(written.partitions[index], error)
     answer = OffsetsV2(offsets, duplicate=written.is_duplicate or UNSET)
     return json_reply(answer, headers=written.headers(produce.context))
+
+
+def _all_written(written: WriteResult) -> bytes:
+    """Return the encoded `OffsetsV2`."""
+    columns = (
+        *(b'{"partition":', json_column(written.partitions)),
+        *(b',"offset":', json_column(written.offsets)),
+        b',"error_code":null,"error":null,"outcome":null}',
+    )
+    duplicate = b',"duplicate":true' if written.is_duplicate else b""
+    after = b'],"key_schema_id":null,"value_schema_id":null%b}' % duplicate
+    return join_rows(columns, len(written.offsets), before=b'{"offsets":[', after=after)
 
 
 def _failure(partition: int, error: ApiError) -> OffsetV2:

@@ -1,0 +1,115 @@
+"""One pass over the entries of `records:batch`: their records, and what their receipts say of them."""
+
+import datetime as dt
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec import UNSET
+
+from api.http.protocol.fields import timestamp_ms
+from api.http.writes.records_v3 import BinaryData, JsonData, StringData, header_fields
+from wire.record_batch import Header, RecordFields
+
+PREPARED_SIZE_MAX: Final = 4096
+
+_NULL: Final = b"null"
+# Compiled code finds a constant of its own module without a look-up.
+_UNSET: Final[object] = UNSET
+_STRING: Final[object] = StringData
+_JSON: Final[object] = JsonData
+_RECEIPTS: Final[dict[object, dict[int, bytes]]] = {StringData: {}, JsonData: {}, BinaryData: {}}
+"""The encoded receipts of keys and values, by type and size."""
+
+
+class DataColumn:
+    """The keys of all entries, or their values."""
+
+    __slots__ = ("_kind", "_receipt", "_size", "quotes_min", "receipts")
+
+    def __init__(self, count: int) -> None:
+        self.receipts = [_NULL] * count
+        self.quotes_min = 0
+        self._kind: object = None
+        self._size = 0
+        self._receipt = _NULL
+
+    def take(self, index: int, data: Any) -> bytes | None:
+        """Return the bytes to store for the `Data` or null that the entry at `index` has."""
+        if data is None:
+            self.quotes_min += 2
+            return None
+        kind: object = type(data)
+        given = data.data
+        content: bytes | None = None
+        if kind is _JSON:
+            raw = bytes(given)
+            self.quotes_min += 8 + raw.count(b'"')
+            content = None if raw == _NULL else raw
+        elif given is None:
+            self.quotes_min += 8
+        elif kind is _STRING:
+            text: str = given
+            self.quotes_min += 10
+            content = text.encode()
+        else:
+            self.quotes_min += 10
+            content = given
+        size = 0 if content is None else len(content)
+        if size != self._size or kind is not self._kind:
+            self._kind, self._size = kind, size
+            self._receipt = _RECEIPTS[kind].get(size) or _prepare_receipt(data, size)
+        self.receipts[index] = self._receipt
+        return content
+
+
+def _prepare_receipt(data: Any, size: int) -> bytes:
+    receipt = msgspec.json.encode(data.receipts[size])
+    if size < PREPARED_SIZE_MAX:
+        _RECEIPTS[type(data)][size] = receipt
+    return receipt
+
+
+class BatchEntries:
+    """The entries of one request, as lists in their order."""
+
+    __slots__ = ("ids", "keys", "named_partitions", "quotes_min", "records", "timestamps_ms", "values")
+
+    def __init__(self, entries: list[Any], now_ms: int) -> None:
+        """`entries` are `EntryV3`; with that type compiled code would check it for each of their fields."""
+        count = len(entries)
+        self.ids: list[str] = []
+        self.records: list[RecordFields] = []
+        self.named_partitions: list[int | None] = [None] * count
+        self.timestamps_ms = [now_ms] * count
+        self.keys = DataColumn(count)
+        self.values = DataColumn(count)
+        self.quotes_min = 2 + 4 * count
+        """The quotes around the names and strings of the body. One that has no others repeats no field."""
+        no_headers: Sequence[Header] = ()
+        for index, entry in enumerate(entries):
+            self.ids.append(entry.id)
+            if (partition := entry.partition_id) is not _UNSET:
+                self.quotes_min += 2
+                self.named_partitions[index] = partition
+            self.records.append(
+                (
+                    None if (key := entry.key) is _UNSET else self.keys.take(index, key),
+                    None if (value := entry.value) is _UNSET else self.values.take(index, value),
+                    no_headers if (headers := entry.headers) is _UNSET else self._take_headers(headers or []),
+                    now_ms if (time := entry.timestamp) is _UNSET else self._take_timestamp(index, time, now_ms),
+                )
+            )
+        self.quotes_min += self.keys.quotes_min + self.values.quotes_min
+
+    def _take_headers(self, headers: list[Any]) -> Sequence[Header]:
+        self.quotes_min += 2
+        for header in headers:
+            value = header.value
+            self.quotes_min += 4 if value is _UNSET else 6 if value is None else 8
+        return header_fields(headers)
+
+    def _take_timestamp(self, index: int, given: int | dt.datetime | None, now_ms: int) -> int:
+        self.quotes_min += 4 if isinstance(given, dt.datetime) else 2
+        found_ms = self.timestamps_ms[index] = timestamp_ms(given, now_ms)
+        return found_ms
