@@ -81,17 +81,15 @@ class EqualFrames:
     def __init__(self, first: bytes, places: Sequence[int]) -> None:
         self._size = len(first)
         self._expected = [(place, first[place : place + 1]) for place in places]
-        self._received = bytearray()
+        self._begun_bytes = 0
+        """Of an answer that is not complete."""
 
     def __call__(self, data: bytes) -> int:
-        self._received += data
-        count = len(self._received) // self._size
-        if count:
-            whole = self._received[: count * self._size]
-            for place, byte in self._expected:
-                if whole[place :: self._size].strip(byte):
-                    fail(f"an answer differs from the first one, at byte {place}: {bytes(whole[:100])!r}")
-            del self._received[: len(whole)]
+        """Copies no answer: for large ones that would take longer than the server needs."""
+        for place, byte in self._expected:
+            if data[(place - self._begun_bytes) % self._size :: self._size].strip(byte):
+                fail(f"an answer differs from the first one, at byte {place}: {data[:100]!r}")
+        count, self._begun_bytes = divmod(self._begun_bytes + len(data), self._size)
         return count
 
 
