@@ -99,7 +99,8 @@ class LogDirectories:
         self._on_offline = on_offline
         self._syncs = syncs
         self._log = logger()
-        self._executor = machine.threads(THREADS, "fdatasync")
+        self._recovery = machine.threads(1, "log-recovery")
+        self._jobs = machine.job_threads(THREADS, "fdatasync")
         self._owner_loop = OwnerLoop(loop)
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         self._opened: list[LogDirectory] = []
@@ -109,7 +110,7 @@ class LogDirectories:
 
     def _directory(self, path: str) -> LogDirectory:
         flusher = Flusher(
-            submit=self._executor.submit,
+            submit=self._jobs.submit,
             post=self._owner_loop.post,
             defer=self._owner_loop.defer,
             on_failure=partial(self._on_failure, path),
@@ -145,7 +146,7 @@ class LogDirectories:
             for path in self._config.log_directories
         )
         for directory in self._directories:
-            await self._loop.run_in_executor(self._executor, directory.open, config_of)
+            await self._loop.run_in_executor(self._recovery, directory.open, config_of)
             self._opened.append(directory)
             self._homes.update(dict.fromkeys(directory.logs, directory))
             self._log.info(
@@ -155,6 +156,7 @@ class LogDirectories:
                 clean=directory.was_clean_shutdown,
                 recovered_bytes=directory.scanned_bytes,
             )
+        self._recovery.shutdown()
         self._owner_loop.begin()
         for log in self.logs():
             if log.damaged_from is not None:
@@ -209,7 +211,8 @@ class LogDirectories:
         for directory in self._opened:
             directory.close()
         self._opened.clear()
-        self._executor.shutdown()
+        self._recovery.shutdown()
+        self._jobs.shutdown()
 
     # ---- for the reconciler
 

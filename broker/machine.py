@@ -16,6 +16,7 @@ from broker.clock import Clock, SystemClock
 from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties, identify_directory
 from broker.configuration.node_config import NodeConfig
+from broker.job_threads import JobRunner, JobThreads
 from broker.quorum_membership import quorum_for
 from kraft.quorum import MetadataQuorum
 from logstore.storage import PosixStorage, Storage
@@ -41,6 +42,7 @@ class Machine:
     storage: Callable[[], Storage] = PosixStorage
     identify_directory: IdentifyDirectory = identify_directory
     threads: Callable[[int, str], Executor] = _threads
+    job_threads: Callable[[int, str], JobRunner] = JobThreads
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for
 

@@ -47,7 +47,7 @@ from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
 from broker.quorum_membership import update_peers
 from broker.reconciler import Reconciler
-from broker.replication.fetcher import FetchSettings
+from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext

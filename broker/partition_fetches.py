@@ -14,7 +14,7 @@ session or a wait outlives the ACLs that allowed it. Invariants:
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 from uuid import UUID
 
 from broker.access.identity import Identity
@@ -25,11 +25,12 @@ from broker.replication.replica import Fetched, Replica
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
+T = TypeVar("T")
 TopicKey = UUID | str
 """The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
 READ_ALL_S: Final = 5.0
 READ_AGAIN_S: Final = 0.005
-"""Delay between reads of a fetch that waits for many bytes, since each reads all records again."""
+"""Delay between reads of a fetch that waits longer than this for many bytes, since each reads all records again."""
 
 
 class ReadPosition(NamedTuple):
@@ -257,8 +258,8 @@ class PartitionFetches:
         """The number of fetches that wait for records."""
         return len(self._waiting)
 
-    def fetch(self, fetched: FetchSet, bounds: FetchBounds) -> Answers | asyncio.Future[Answers]:
-        """The available records if they are enough, else a future for the answer."""
+    def fetch(self, fetched: FetchSet, bounds: FetchBounds, respond: Callable[[Answers], T]) -> T | asyncio.Future[T]:
+        """What `respond` makes of the available records if they are enough, else a future for that."""
         if fetched.waiting is not None:
             fetched.waiting.finish()  # a client with a new request no longer waits for the previous one
         now_s = self._loop.time()
@@ -268,8 +269,8 @@ class PartitionFetches:
         reading = _Reading(self, fetched, bounds)
         reading.read()
         if reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync):
-            return reading.answers
-        return _WaitingFetch(self._loop, reading, self._waiting).future
+            return respond(reading.answers)
+        return _WaitingFetch(self._loop, reading, respond, self._waiting).future
 
     def check_rights(self, sessions: Iterable[FetchSet]) -> None:
         """Refuse what the consumers of sessions and of waiting fetches may no longer read since the latest change."""
@@ -412,18 +413,23 @@ class _Reading:
 class _WaitingFetch:
     """A fetch that waits for more records; reads changed partitions again, once per turn of the loop."""
 
-    __slots__ = ("_again", "_is_late", "_loop", "_reading", "_timer", "_waiting", "future")
+    __slots__ = ("_again", "_is_late", "_loop", "_reading", "_respond", "_timer", "_waiting", "future")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, reading: _Reading, waiting: "dict[_WaitingFetch, None]"
+        self,
+        loop: asyncio.AbstractEventLoop,
+        reading: _Reading,
+        respond: Callable[[Answers], object],
+        waiting: "dict[_WaitingFetch, None]",
     ) -> None:
         self._loop = loop
         self._reading = reading
+        self._respond = respond
         self._waiting = waiting
         self._again: asyncio.Handle | None = None
         self._is_late = False
         self._timer = loop.call_later(reading.bounds.max_wait_ms / 1000, self._on_deadline)
-        self.future: asyncio.Future[Answers] = loop.create_future()
+        self.future: asyncio.Future[Any] = loop.create_future()
         self.future.add_done_callback(self._on_done)
         waiting[self] = None
         reading.fetched.waiting = self
@@ -452,7 +458,8 @@ class _WaitingFetch:
     def on_change(self) -> None:
         if self._again is not None:
             return
-        if self._reading.bounds.min_bytes > 1:
+        bounds = self._reading.bounds
+        if bounds.min_bytes > 1 and bounds.max_wait_ms > READ_AGAIN_S * 1000:
             self._again = self._loop.call_later(READ_AGAIN_S, self._read_again)
         else:
             self._again = self._loop.call_soon(self._read_again)
@@ -466,11 +473,11 @@ class _WaitingFetch:
             self._answer()
 
     def _answer(self) -> None:
-        self.future.set_result(self._reading.answers)
+        self.future.set_result(self._respond(self._reading.answers))
         if self._reading.fetched.waiting is self:
             self._reading.fetched.waiting = None
 
-    def _on_done(self, _: "asyncio.Future[Answers]") -> None:
+    def _on_done(self, _: "asyncio.Future[Any]") -> None:
         """The fetch is answered or was cancelled."""
         self._timer.cancel()
         if self._again is not None:

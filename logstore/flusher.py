@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from logstore.log_config import LogConfig
 
 SYNCS_PER_JOB_MAX: Final = 16
+POST_EVERY_MS: Final = 2
+"""A job posts its results after syncing for so long: a wake-up of the owner costs more than a quick sync."""
 
 
 class Job(Protocol):
@@ -39,6 +42,10 @@ class Sync(Protocol):
     @property
     def lacked_descriptors(self) -> bool:
         """Whether the sync can be repeated, since no fsync failed."""
+        ...
+
+    def start_writeback(self) -> None:
+        """Let the disk begin with the files, in any thread."""
         ...
 
     def run(self) -> None:
@@ -172,7 +179,7 @@ class Flusher:
             self._has_several, self._requests = self._requests > 1, 0
         while self._idle_workers and self._waiting and self.failure is None:
             share = min(-(-len(self._waiting) // self._idle_workers), SYNCS_PER_JOB_MAX)
-            syncs = [sync for log in list(self._waiting)[:share] if (sync := self._begin(log)) is not None]
+            syncs = [sync for log in list(islice(self._waiting, share)) if (sync := self._begin(log)) is not None]
             if syncs:
                 self._idle_workers -= 1
                 job = _SyncJob(
@@ -237,7 +244,7 @@ class Flusher:
 
 
 class _SyncJob:
-    """Several syncs that one thread runs in turn; the result of each is posted as soon as it ends."""
+    """Several syncs that one thread runs in turn."""
 
     __slots__ = ("_job_ended", "_now_ms", "_post", "_sync_ended", "pending", "syncs", "took_ms")
 
@@ -260,15 +267,26 @@ class _SyncJob:
         self._job_ended = job_ended
 
     def run(self) -> None:
-        """Run the syncs, in a thread."""
-        for sync in self.syncs[:-1]:
+        """Run the syncs, in a thread. The disk gets the pages of all at once, so the later ones wait for little."""
+        if len(self.syncs) > 1:
+            for sync in self.syncs:
+                sync.start_writeback()
+        posted = 0
+        for count, sync in enumerate(self.syncs[:-1], 1):
             self._run(sync)
             if sync.error is not None and not sync.lacked_descriptors:
                 break
-            self._post(partial(self._sync_ended, sync))
+            if sum(self.took_ms[posted:]) >= POST_EVERY_MS:
+                self._post_results(self.syncs[posted:count])
+                posted = count
         else:
             self._run(self.syncs[-1])
+        self._post_results(self.syncs[posted : len(self.took_ms) - 1])
         self._post(partial(self._job_ended, self))
+
+    def _post_results(self, syncs: list[Sync]) -> None:
+        for sync in syncs:
+            self._post(partial(self._sync_ended, sync))
 
     def _run(self, sync: Sync) -> None:
         began_ms = self._now_ms()

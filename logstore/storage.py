@@ -7,8 +7,10 @@ OSError. A handle is an integer that is valid only for the storage that returned
 import contextlib
 import errno
 import fcntl
+import functools
 import os
 import stat
+from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 Bytes = bytes | bytearray | memoryview
@@ -20,6 +22,8 @@ TRANSIENT_ERRORS: Final = OUT_OF_SPACE | OUT_OF_DESCRIPTORS
 
 _RWF_NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
 """Linux only; without it nothing is read ahead."""
+_SYNC_FILE_RANGE_WRITE: Final = 2
+"""Without the flags that wait: these would take a write error away from the next fdatasync (S19)."""
 _PAGES_BYTES: Final = 1 << 16
 """A multiple of every page size."""
 
@@ -62,6 +66,13 @@ class Storage(Protocol):
         ...
 
     def truncate(self, handle: int, size_bytes: int, /) -> None: ...
+
+    def start_writeback(self, handle: int, /) -> None:
+        """Start writing the file's changed pages, if the system can; in any thread.
+
+        Makes nothing durable and raises nothing: the next `fdatasync` waits for the pages, and reports their errors.
+        """
+        ...
 
     def fdatasync(self, handle: int, /) -> None:
         """Make the file's bytes and size durable; in any thread."""
@@ -145,6 +156,10 @@ class PosixStorage:
         if hasattr(os, "posix_fadvise"):
             os.posix_fadvise(handle, position // _PAGES_BYTES * _PAGES_BYTES, 0, os.POSIX_FADV_DONTNEED)
 
+    def start_writeback(self, handle: int, /) -> None:
+        if (sync_file_range := _sync_file_range()) is not None:
+            sync_file_range(handle, 0, 0, _SYNC_FILE_RANGE_WRITE)
+
     make_directory = staticmethod(os.mkdir)
 
     def fsync_directory(self, path: str) -> None:
@@ -180,6 +195,19 @@ class PosixStorage:
             os.close(handle)
             raise
         return handle
+
+
+@functools.cache
+def _sync_file_range() -> Callable[[int, int, int, int], int] | None:
+    """Linux's sync_file_range(2), which `os` lacks; None elsewhere."""
+    try:
+        import ctypes  # noqa: PLC0415 - not needed for a start, and some builds of Python lack it
+
+        call = ctypes.CDLL(None).sync_file_range
+    except (ImportError, OSError, AttributeError):
+        return None
+    call.argtypes = ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint
+    return call
 
 
 def read_whole_file(storage: Storage, path: str) -> bytes:

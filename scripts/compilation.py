@@ -30,6 +30,8 @@ LIBRARY: Final = "kraft_compiled"
 PACKAGES: Final = ("api", "broker", "kraft", "logstore", "metadata", "wire")
 MODULES: Final = (
     "api.batch_checks",
+    "api.http.routing.partition_choice",
+    "api.http.writes.batch_entries",
     "api.kafka.connection",
     "api.kafka.flow.bytes_in_flight",
     "api.kafka.flow.incoming",
@@ -43,13 +45,20 @@ MODULES: Final = (
     "api.kafka.records.repeated_produce",
     "broker.async_purgatory",
     "broker.fetch_sessions",
+    "broker.job_threads",
     "broker.partition_fetches",
     "broker.purgatory",
+    "broker.replication.disk_suspicion",
+    "broker.replication.divergence",
+    "broker.replication.fetch_session",
+    "broker.replication.fetcher",
     "broker.replication.follower",
     "broker.replication.follower_progress",
     "broker.replication.leader",
+    "broker.replication.leader_connection",
     "broker.replication.replica",
     "broker.replication.replica_role",
+    "broker.replication.round_size",
     "broker.replication.write_admission",
     "logstore.append_rules",
     "logstore.files.open_files",
@@ -76,6 +85,7 @@ MODULES: Final = (
     "wire.connection",
     "wire.frames",
     "wire.record_batch",
+    "wire.records",
 )
 """What a produce, a fetch and a follower's round run through. Each further module makes the build slower."""
 

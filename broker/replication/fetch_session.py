@@ -6,8 +6,7 @@ Invariants: `changed` and `forgotten` of an incremental request bring the leader
 names the previous session, which the leader then closes.
 """
 
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from broker.replication.follower import FetchPosition
@@ -19,8 +18,7 @@ FULL_FETCH_EPOCH: Final = 0
 SESSION_EPOCH_MAX: Final = 2**31 - 1
 
 
-@dataclass(frozen=True, slots=True)
-class SessionRequest:
+class SessionRequest(NamedTuple):
     """The session part of a Fetch request; with `session_epoch` 0, `changed` holds all partitions."""
 
     session_id: int

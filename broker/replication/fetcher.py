@@ -9,18 +9,15 @@ synced, and the next Fetch acknowledges them. The pure core (`follower.py`) deci
 
 import asyncio
 import heapq
-import ssl
 from collections import defaultdict
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID  # noqa: TC003 - one place for imports, as everywhere
 
-from broker.clock import Clock
-from broker.configuration.part_settings import FetchingSettings
 from broker.event_log import logger
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetch_session import FetchSession, Key, SessionRequest
+from broker.replication.fetch_settings import FetchSettings
 from broker.replication.follower import (
     Append,
     BackOff,
@@ -34,9 +31,8 @@ from broker.replication.follower import (
 from broker.replication.leader_connection import LeaderConnection, open_connection
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
-from broker.replication.throttle import ReplicationThrottle
+from broker.replication.round_size import GATHER_MS, RoundSize
 from metadata.image import Endpoint
-from wire.connection import ReceiveBuffers
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.fetch import (
@@ -52,7 +48,6 @@ from wire.messages.fetch import (
 FETCH_VERSION: Final = 17
 SLICE_S: Final = 0.005
 RECONNECT_S_MAX: Final = 1.0
-RECEIVE_BYTES_KEPT_MAX: Final = 16 << 20
 STALE_POLL_S: Final = 0.05
 """A fetch in flight for longer is a long poll without new records."""
 SESSION_ERRORS: Final = frozenset(
@@ -62,23 +57,6 @@ SESSION_ERRORS: Final = frozenset(
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     )
 )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FetchSettings:
-    """Shared by all fetchers of a broker."""
-
-    broker_id: int
-    cluster_id: str
-    broker_epoch: Callable[[], int | None]
-    clock: Clock
-    throttle: ReplicationThrottle
-    tls: Callable[[], ssl.SSLContext | None]
-    secret: Callable[[], bytes]
-    """The secret of the cluster; empty before metadata version 2."""
-    bounds: FetchingSettings
-    buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
-    """Buffers for answers, reused: the records of one are on disk before the next fetch."""
 
 
 @dataclass(slots=True, eq=False)
@@ -106,12 +84,14 @@ class LeaderFetcher:
         self._endpoint: Endpoint | None = None
         self._followed: dict[Key, FollowedPartition] = {}
         self._session = FetchSession()
+        self._round_size = RoundSize()
         self._due: dict[Key, None] = {}
         self._full: dict[Key, None] = {}
         """Partitions whose disk is full."""
         self._later: list[tuple[float, UUID, int]] = []
         self._unsynced: dict[Key, int] = {}
-        self._all_synced = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._all_synced: asyncio.Future[None] | None = None
         self._soon = asyncio.Event()
         self._connection: LeaderConnection | None = None
         self._failures = 0
@@ -218,7 +198,7 @@ class LeaderFetcher:
         await self._apply(answer)
 
     async def _apply(self, answer: FetchResponse) -> None:
-        loop = asyncio.get_running_loop()
+        loop = self._loop
         until_s = loop.time() + SLICE_S
         touched: list[tuple[FollowedPartition, Append]] = []
         for topic in answer.responses:
@@ -233,8 +213,8 @@ class LeaderFetcher:
                     await asyncio.sleep(0)
                     until_s = loop.time() + SLICE_S
         if self._unsynced:
-            self._all_synced.clear()
-            await self._all_synced.wait()
+            self._all_synced = loop.create_future()
+            await self._all_synced
         for followed, step in touched:
             self._commit(followed, step)
 
@@ -253,7 +233,7 @@ class LeaderFetcher:
                 # The leader sends its log start once, and again in a session in which this partition is new.
                 self._session.drop(followed.key)
                 self._session.reset()
-                self._wait(followed.key, asyncio.get_running_loop().time() + RECONNECT_S_MAX)
+                self._wait(followed.key, self._loop.time() + RECONNECT_S_MAX)
                 return
         self._due[followed.key] = None
 
@@ -303,7 +283,7 @@ class LeaderFetcher:
                 self._due[key] = None
             case BackOff(delay_ms, error_code):
                 self._log.info("retrying fetch", log=log.name, error=_name(error_code), delay_ms=delay_ms)
-                self._wait(key, asyncio.get_running_loop().time() + delay_ms / 1000)
+                self._wait(key, self._loop.time() + delay_ms / 1000)
             case _:
                 self._session.drop(key)
         return step
@@ -313,6 +293,7 @@ class LeaderFetcher:
             return
         log = followed.replica.log
         log.append_replicated(records, now_ms=self._settings.clock.wall_ms())
+        self._round_size.on_records(records)
         if followed.is_throttled:
             self._settings.throttle.spend(len(records))
         if log.durable_end_offset < log.log_end_offset:
@@ -335,8 +316,8 @@ class LeaderFetcher:
 
     def _mark_synced(self, key: Key) -> None:
         self._unsynced.pop(key, None)
-        if not self._unsynced:
-            self._all_synced.set()
+        if not self._unsynced and self._all_synced is not None and not self._all_synced.done():
+            self._all_synced.set_result(None)
 
     # ---- the next request
 
@@ -351,7 +332,7 @@ class LeaderFetcher:
                     self._due[key] = None
 
     def _request_due(self) -> None:
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._loop.time()
         while self._later and self._later[0][0] <= now_s:
             _, topic_id, partition = heapq.heappop(self._later)
             self._due[topic_id, partition] = None
@@ -399,13 +380,15 @@ class LeaderFetcher:
         for topic_id, partition in asked.forgotten:
             forgotten[topic_id].append(partition)
         broker_epoch = settings.broker_epoch()
+        gathered_bytes = self._round_size.begin_round()
+        gathers = gathered_bytes > 0 and settings.bounds.min_bytes == 1  # another number is the operator's choice
         return FetchRequest(
             cluster_id=settings.cluster_id,
             replica_state=ReplicaState(
                 replica_id=settings.broker_id, replica_epoch=-1 if broker_epoch is None else broker_epoch
             ),
-            max_wait_ms=self._max_wait_ms(),
-            min_bytes=settings.bounds.min_bytes,
+            max_wait_ms=GATHER_MS if gathers else self._max_wait_ms(),
+            min_bytes=gathered_bytes if gathers else settings.bounds.min_bytes,
             max_bytes=settings.bounds.response_max_bytes,
             session_id=asked.session_id,
             session_epoch=asked.session_epoch,
@@ -424,7 +407,7 @@ class LeaderFetcher:
         next_s = self._next_s()
         if next_s is None:
             return self._settings.bounds.max_wait_ms
-        left_ms = int((next_s - asyncio.get_running_loop().time()) * 1000) + 1
+        left_ms = int((next_s - self._loop.time()) * 1000) + 1
         return min(self._settings.bounds.max_wait_ms, max(1, left_ms))
 
     # ---- waiting
@@ -438,7 +421,7 @@ class LeaderFetcher:
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:
-            self._poll_check = asyncio.get_running_loop().call_later(young_s, self._check_poll)
+            self._poll_check = self._loop.call_later(young_s, self._check_poll)
         else:
             self._reconnects_at_once = True
             connection.close()
@@ -473,12 +456,12 @@ class LeaderFetcher:
             self._log.info("connection to leader closed", at=f"{endpoint.host}:{endpoint.port}", reason=str(error))
         self._failures += 1
         self._soon.clear()
-        await self._wake(asyncio.get_running_loop().time() + delay_s)
+        await self._wake(self._loop.time() + delay_s)
 
 
 def _single(records: object) -> bytes | bytearray | memoryview:
     """The records of a decoded message, which are in one piece."""
-    assert records is None or isinstance(records, bytes | bytearray | memoryview), type(records)
+    assert records is None or isinstance(records, (memoryview, bytes, bytearray)), type(records)
     return b"" if records is None else records
 
 

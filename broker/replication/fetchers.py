@@ -9,7 +9,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from broker.replication.fetch_session import Key
-from broker.replication.fetcher import FetchSettings, FollowedPartition, LeaderFetcher
+from broker.replication.fetch_settings import FetchSettings
+from broker.replication.fetcher import FollowedPartition, LeaderFetcher
 from broker.replication.follower import PartitionFollower
 from broker.replication.replica import Replica
 from metadata.broker_settings import throttle_bytes_per_s

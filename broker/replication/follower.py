@@ -21,7 +21,10 @@ BACKOFF_MAX_MS: Final = 1_000
 Records = bytes | bytearray | memoryview
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+# What each round makes for each partition is not frozen: that takes four times as long.
+
+
+@dataclass(slots=True, eq=False)
 class FetchPosition:
     """What to fetch of one partition. The answer is matched to the request by this object's identity."""
 
@@ -31,7 +34,7 @@ class FetchPosition:
     log_start_offset: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class FetchAnswer:
     """The leader's answer for one partition (PartitionData). Errors carry a log start offset too."""
 
@@ -42,7 +45,7 @@ class FetchAnswer:
     records: Records = field(default=b"", repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Append:
     """Append `records` (maybe none) and sync them; then take over the leader's high watermark and log start."""
 

@@ -47,7 +47,7 @@ def no_broker_in_service(_broker_id: int) -> None:
     """For a leader without an image: no replica may join."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # not frozen, as `Acknowledged`: that takes four times as long, in each round
 class FollowerFetch:
     """What a follower's Fetch says of this partition."""
 
@@ -65,7 +65,7 @@ class FollowerFetch:
     """Whether this is a waiting request, read again: it does not show the follower's progress."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Acknowledged:
     """The fetch counts: send the records from its offset on."""
 

@@ -32,14 +32,18 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._wire = ClientConnection(client_id, buffers=buffers)
         self._transport: asyncio.Transport | None = None
         self._in_flight: tuple[int, asyncio.Future[Any]] | None = None
+        self._loop = asyncio.get_running_loop()
         self._sent_s = 0.0
+        self._timeout_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        """Outlives its request and serves the next ones: a timer for each costs as much as encoding it."""
         self._login_due_s: float | None = 0.0
         """None: logged in."""
 
     @property
     def waiting_s(self) -> float:
         """How long the request in flight has waited for its answer; 0 if there is none."""
-        return 0.0 if self._in_flight is None else asyncio.get_running_loop().time() - self._sent_s
+        return 0.0 if self._in_flight is None else self._loop.time() - self._sent_s
 
     async def ask(self, api_key: ApiKey, version: int, request: Any, *, timeout_s: float) -> Any:
         """Send `request` and return the answer; closes the connection and raises OSError if none comes."""
@@ -47,27 +51,42 @@ class LeaderConnection(asyncio.BufferedProtocol):
         transport = self._transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the connection is closed")
-        loop = asyncio.get_running_loop()
-        answer: asyncio.Future[Any] = loop.create_future()
+        answer: asyncio.Future[Any] = self._loop.create_future()
         correlation_id, buffers = self._wire.send(api_key, version, request)
         self._in_flight = correlation_id, answer
-        self._sent_s = loop.time()
+        self._sent_s = self._loop.time()
         try:
-            transport.writelines(buffers)
-            async with asyncio.timeout(timeout_s):
-                return await answer
-        except TimeoutError:
-            raise TimeoutError(f"no answer within {timeout_s} s") from None
+            transport.write(b"".join(buffers))
+            if self._timer is None or timeout_s != self._timeout_s:
+                self._timeout_s = timeout_s
+                self._set_timer()
+            return await answer
         finally:
             self._in_flight = None
             if not answer.done() or answer.cancelled():
                 self.close()
 
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)
+
+    def _on_timer(self, sent_s: float) -> None:
+        """The time of a request sent at `sent_s` is over; a later one may be in flight."""
+        self._timer = None
+        if self._in_flight is None:
+            return
+        if sent_s != self._sent_s:
+            self._set_timer()
+        elif not self._in_flight[1].done():
+            self._fail(TimeoutError(f"no answer within {self._timeout_s} s"))
+            self.close()
+
     async def log_in(self, node_id: int, secret: bytes) -> None:
         """Prove that this is the node, once the cluster has a secret and the leader knows it. Raises OSError."""
         if self._login_due_s is None or not secret:
             return
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._loop.time()
         if now_s < self._login_due_s:
             return
         begun = await self._ask_latest(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(NODE_MECHANISM))
@@ -124,6 +143,8 @@ class LeaderConnection(asyncio.BufferedProtocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
+        if self._timer is not None:
+            self._timer.cancel()
         self._wire.close()
         self._fail(ConnectionResetError(f"the connection was lost{f': {error}' if error else ''}"))
 

@@ -150,7 +150,7 @@ def _measure_batches(
     at = last_at = 0
     expected, is_after_hole = offset, False
     data_bytes = len(data)
-    unpack = _PREFIX.unpack_from
+    unpack, view = _PREFIX.unpack_from, memoryview(data)
     while at + HEADER_BYTES <= data_bytes:
         prefix: _Prefix = unpack(data, at)
         base_offset, length, _, magic, crc, _, last_delta = prefix
@@ -167,7 +167,7 @@ def _measure_batches(
             raise BrokenBatchError(position + at, f"offset {base_offset} is not due here")
         if at + size_bytes > data_bytes or next_offset > upper_offset:
             break
-        if check_crc and crc32c(memoryview(data)[at + ATTRIBUTES_AT : at + size_bytes]) != crc:
+        if check_crc and crc32c(view[at + ATTRIBUTES_AT : at + size_bytes]) != crc:
             raise BrokenBatchError(position + at, "the CRC does not match the bytes")
         last_at, is_after_hole = at, base_offset > expected
         at += size_bytes

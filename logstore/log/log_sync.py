@@ -55,6 +55,11 @@ class LogSync:
         self.is_done = False
         self.error: OSError | None = None
 
+    def start_writeback(self) -> None:
+        """Let the disk begin with what `run` waits for, in any thread."""
+        for handle in self._handles:
+            self.storage.start_writeback(handle)
+
     def run(self) -> None:
         """Sync everything, in any thread; then either `is_done` or `error` is set."""
         try:

@@ -99,7 +99,7 @@ class World:
         return made
 
     def fetch(self, fetched, *, max_bytes=1 << 20, min_bytes=1, max_wait_ms=0):
-        return self.fetches.fetch(fetched, FetchBounds(max_bytes, min_bytes, max_wait_ms))
+        return self.fetches.fetch(fetched, FetchBounds(max_bytes, min_bytes, max_wait_ms), lambda answers: answers)
 
 
 def counts(answers) -> dict[int, int]:
@@ -168,6 +168,17 @@ async def test_a_fetch_waits_for_min_bytes_over_all_partitions():
         assert not waiting.done()
     world.replicas[2].append()
     assert {0: 1, 1: 1, 2: 1} == counts(await waiting)
+
+
+async def test_a_short_wait_ends_as_soon_as_min_bytes_are_there(monkeypatch):
+    monkeypatch.setattr("broker.partition_fetches.READ_AGAIN_S", 60)
+    world = World(1)
+    waiting = world.fetch(world.set(follower=FOLLOWER), min_bytes=2 * BATCH_BYTES, max_wait_ms=50_000)
+    for is_enough in (False, True):
+        world.replicas[0].append()
+        await asyncio.sleep(0)
+        assert is_enough == waiting.done()
+    assert {0: 2} == counts(await waiting)
 
 
 @pytest.mark.parametrize(

@@ -198,6 +198,9 @@ class SimulatedStorage:
         self._enter("pread", path)
         return bytes(file.live[position : position + size_bytes])
 
+    def start_writeback(self, handle: int, /) -> None:
+        """Without effect: a crash may keep or lose any unsynced page anyway."""
+
     def read_ahead(self, handle: int, size_bytes: int, position: int, /) -> None:
         file, path = self._open_file(handle)
         assert 0 < size_bytes <= len(file.live) - position

@@ -4,9 +4,10 @@ import errno
 
 import pytest
 
-from logstore.flusher import Flusher
+from logstore.flusher import POST_EVERY_MS, Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
+from logstore.storage import PosixStorage
 from tests.logstore.owner import TOPIC_ID, Owner, append
 from tests.logstore.simulated_storage import SimulatedStorage
 
@@ -240,3 +241,36 @@ def test_the_time_of_each_sync_is_reported_on_the_owner_s_thread():
         while posted:
             posted.pop(0)()
     assert [7.5, 1.0] == took
+
+
+@pytest.mark.parametrize(("sync_ms", "durable"), [(0, [0, 0, 0]), (POST_EVERY_MS, [0, 1, 2])])
+def test_a_job_gives_the_disk_all_logs_first_and_posts_early_only_after_slow_syncs(tmp_path, sync_ms, durable):
+    tasks, posted, logs, steps = [], [], [], []
+
+    class Disk(PosixStorage):
+        def start_writeback(self, handle):
+            super().start_writeback(handle)
+            steps.append("writeback")
+
+        def fdatasync(self, _handle):
+            while posted:
+                posted.pop(0)()
+            steps.append(sum(log.durable_end_offset for log in logs[1:]))
+
+    flusher = Flusher(
+        submit=tasks.append,
+        post=posted.append,
+        on_failure=pytest.fail,
+        parallel_syncs=1,
+        now_ms=lambda: sync_ms * len(steps),
+    )
+    directory = LogDirectory(str(tmp_path), storage=Disk(), flusher=flusher)
+    directory.open(None)
+    logs += [directory.create_log(TOPIC_ID, "access", partition, None) for partition in range(4)]
+    for log in logs:
+        append(log, [b"x"])
+    while tasks or posted:
+        (posted or tasks).pop(0)()
+    assert [0, *["writeback"] * 3, *durable] == steps, "the first log is alone, the others share a job"
+    assert [1] * 4 == [log.durable_end_offset for log in logs]
+    directory.close()

@@ -201,11 +201,13 @@ class SimulatedMachine:
         self._directory_id = self._new_id()
 
     def ports(self, quorum_for: Any) -> Machine:
+        threads = Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s))
         return Machine(
             clock=self.clock,
             storage=lambda: self.disk,
             identify_directory=self._identify,
-            threads=lambda _count, _name: Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s)),
+            threads=lambda _count, _name: threads,
+            job_threads=lambda _count, _name: threads,
             new_id=self._new_id,
             quorum_for=quorum_for,
         )

@@ -108,29 +108,16 @@ class _Fetch:
             min_bytes=min(request.min_bytes, max_bytes),
             max_wait_ms=0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max),
         )
-        answers = context.fetches.fetch(self.fetched, bounds)
-        return self.answer(answers) if isinstance(answers, dict) else self._answer_later(answers)
+        answer = context.fetches.fetch(self.fetched, bounds, self.answer)
+        if self._session is None and not isinstance(answer, FetchResponse):
+            answer.add_done_callback(lambda _: self._forget())  # also if it is cancelled
+        return answer
 
     async def begin_in_turn(self) -> FetchResponse:
         """Start the fetch once there is memory for its answer, which other consumers may still occupy."""
         await self._caller.listener.context.bytes_in_flight.answers.turn()
         answer = self.begin()
         return answer if isinstance(answer, FetchResponse) else await answer
-
-    def _answer_later(self, answers: asyncio.Future[Answers]) -> asyncio.Future[FetchResponse]:
-        future: asyncio.Future[FetchResponse] = asyncio.get_running_loop().create_future()
-
-        def on_answers(_: asyncio.Future[Answers]) -> None:
-            if not future.done():
-                future.set_result(self.answer(answers.result()))
-
-        def on_end(_: asyncio.Future[FetchResponse]) -> None:
-            answers.cancel()
-            self._forget()
-
-        answers.add_done_callback(on_answers)
-        future.add_done_callback(on_end)
-        return future
 
     def _is_above_quota(self, answers: Answers) -> bool:
         """Whether the client must wait before it gets these records."""

@@ -14,7 +14,7 @@ from uuid import UUID, uuid4
 from broker.async_purgatory import AsyncPurgatory
 from broker.clock import SystemClock
 from broker.configuration.part_settings import FetchingSettings
-from broker.replication.fetcher import FetchSettings
+from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext

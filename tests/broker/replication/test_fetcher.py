@@ -2,16 +2,18 @@
 
 import asyncio
 import threading
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
 from broker.replication.divergence import ReplicaLog
-from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
+from broker.replication.fetcher import FETCH_VERSION, STALE_POLL_S, LeaderFetcher
 from broker.replication.follower import FetchPosition, PartitionFollower
 from broker.replication.leader_connection import open_connection
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
+from broker.replication.round_size import GATHER_MS, GATHERED_BYTES_MAX
 from metadata.delta import Delta
 from metadata.image import Endpoint, Image
 from tests.broker.replication.brokers import (
@@ -26,7 +28,8 @@ from tests.broker.replication.brokers import (
     values_of,
 )
 from wire.errors import ErrorCode, RefusedError
-from wire.messages.fetch import FetchResponse
+from wire.messages import ApiKey
+from wire.messages.fetch import FetchRequest, FetchResponse
 
 LONG_POLL: Final[dict[str, Any]] = {"max_wait_ms": 60_000, "reconnect_ms": 60_000}
 
@@ -59,6 +62,56 @@ async def test_one_request_fetches_many_partitions(tmp_path: Path) -> None:
         ]
         await asyncio.gather(*sends)
         assert [[b"x%d" % p] for p in range(20)] == [values_of(two.replica(p)) for p in range(20)]
+
+
+@pytest.mark.parametrize(
+    ("batches", "value_bytes", "gathers"), [(1, 10, False), (3, 10, True), (2, GATHERED_BYTES_MAX // 2, False)]
+)
+async def test_only_the_fetch_after_a_small_backlog_waits_for_as_many_bytes(
+    tmp_path: Path, batches: int, value_bytes: int, *, gathers: bool
+) -> None:
+    async with brokers(tmp_path, 2, **LONG_POLL) as (one, two):
+        state = state_of((1, 2))
+        leader = one.lead(state)
+        for _ in range(batches):
+            leader.append_now(batch(bytes(value_bytes)), acks=ACKS_LEADER)
+        two.follow(one, state)
+
+        def waits() -> list[tuple[int, int]]:
+            later = [asked for asked in one.listener.asked if asked.topics[0].partitions[0].fetch_offset]
+            return [(asked.min_bytes, asked.max_wait_ms) for asked in later]
+
+        await until(lambda: (1, 60_000) in waits())
+        assert [(leader.log.size_bytes, GATHER_MS)] * gathers + [(1, 60_000)] == waits()
+
+
+@pytest.mark.parametrize("first_timeout_s", [100, 1000])
+async def test_each_request_has_its_own_time_and_closes_the_connection_after_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_timeout_s: float
+) -> None:
+    async with brokers(tmp_path, 1) as (one,):
+        loop = asyncio.get_running_loop()
+        time = loop.time
+
+        async def skip_to(seconds: float) -> None:
+            monkeypatch.setattr(loop, "time", lambda: time() + seconds)
+            for _ in range(5):
+                await asyncio.sleep(0)
+
+        connection = await open_connection(one.listener.listeners["PLAINTEXT"], client_id="c", leader_id=1, tls=None)
+        ask = partial(connection.ask, ApiKey.FETCH, FETCH_VERSION, FetchRequest())
+        await ask(timeout_s=first_timeout_s)
+        one.listener.may_answer.clear()
+        await skip_to(60)
+        second = asyncio.ensure_future(ask(timeout_s=100))
+        await until(lambda: len(one.listener.asked) == 2)
+        await skip_to(101)
+        assert not second.done()
+        await skip_to(161)
+        with pytest.raises(TimeoutError, match="no answer within 100 s"):
+            second.result()
+        with pytest.raises(ConnectionResetError):
+            await ask(timeout_s=100)
 
 
 async def test_a_follower_connects_again_when_its_leader_returns(tmp_path: Path) -> None:

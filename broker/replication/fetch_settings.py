@@ -1,0 +1,30 @@
+"""What the fetchers of a broker share."""
+
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from broker.clock import Clock
+from broker.configuration.part_settings import FetchingSettings
+from broker.replication.throttle import ReplicationThrottle
+from wire.connection import ReceiveBuffers
+
+RECEIVE_BYTES_KEPT_MAX: Final = 16 << 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FetchSettings:
+    """Shared by all fetchers of a broker."""
+
+    broker_id: int
+    cluster_id: str
+    broker_epoch: Callable[[], int | None]
+    clock: Clock
+    throttle: ReplicationThrottle
+    tls: Callable[[], ssl.SSLContext | None]
+    secret: Callable[[], bytes]
+    """The secret of the cluster; empty before metadata version 2."""
+    bounds: FetchingSettings
+    buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
+    """Buffers for answers, reused: the records of one are on disk before the next fetch."""

@@ -1,0 +1,45 @@
+"""Each job runs once, on no more threads than allowed, and a shutdown waits for all."""
+
+import threading
+from functools import partial
+
+import pytest
+
+from broker.job_threads import JobThreads
+
+
+def test_jobs_run_side_by_side_and_the_others_wait_for_a_thread():
+    threads, met, ran = JobThreads(3, "job"), threading.Barrier(3, timeout=60), []
+
+    def meet():
+        met.wait()
+        ran.append(threading.current_thread())
+
+    for _ in range(30):
+        threads.submit(meet)
+    threads.shutdown()
+    assert (30, 3) == (len(ran), len(set(ran)))
+    assert not any(thread.is_alive() for thread in ran)
+    with pytest.raises(RuntimeError, match="shut down"):
+        threads.submit(meet)
+
+
+def test_jobs_begin_in_order_whether_the_thread_is_idle_or_busy():
+    threads, ran = JobThreads(1, "job"), []
+    for number in range(300):
+        job = threads.submit(partial(ran.append, number))
+        if number % 3 == 2:
+            job.result()
+            assert list(range(number + 1)) == ran
+    threads.shutdown()
+
+
+def test_the_exception_of_a_job_is_its_result_and_the_thread_goes_on():
+    threads, ran = JobThreads(1, "job"), []
+    failed = threads.submit(ran.pop)
+    threads.submit(partial(ran.append, 1)).result()
+    for _ in range(2):
+        with pytest.raises(IndexError):
+            failed.result()
+    threads.shutdown()
+    assert [1] == ran
