@@ -63,6 +63,8 @@ def test_options_of_the_console_producer_are_translated(options, meant):
     ("options", "meant"),
     [
         ("", []),
+        ("--isolation-level read_uncommitted", ["--isolation", "read_uncommitted"]),
+        ("--consumer-property isolation.level=read_uncommitted", ["--isolation", "read_uncommitted"]),
         ("--from-beginning", ["-o", "start", "--follow"]),
         ("--from-beginning --max-messages 3", ["-o", "start", "--follow", "-n", "3"]),
         ("--partition 1 --offset 47 --timeout-ms 1500", ["-o", "47", "--follow", "--timeout", "1.5", "-p", "1"]),

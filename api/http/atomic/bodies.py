@@ -16,8 +16,8 @@ from api.http.writes.records_v3 import STORED, EntryId, ProduceBatchResponseSucc
 
 PARTITIONS_MAX: Final = 1_000
 """Each record of the coordinator's log names all partitions of its transaction."""
-TRANSACTION_TIMEOUT_MS: Final = 5_000
-"""If the node was also the coordinator, its death holds readers for a failover and then for this time."""
+TRANSACTION_TIMEOUT_MS: Final = 3_000
+"""If the node was also the coordinator, its death holds readers for a failover (6 s) and then for this time."""
 
 WriterName = Annotated[str, Meta(min_length=1, max_length=249)]
 GroupName = Annotated[str, Meta(min_length=1, max_length=GROUP_ID_LENGTH_MAX)]

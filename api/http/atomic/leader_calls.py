@@ -25,8 +25,8 @@ from broker.transactions.verification import Verification, check_verified
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
-STABLE_WAIT_MS: Final = TRANSACTION_TIMEOUT_MS
-"""Other atomic batches end within this time; nothing waits for a transaction that is older."""
+STABLE_WAIT_MS: Final = TRANSACTION_TIMEOUT_MS + 2_000
+"""Other atomic batches have their markers within this time; nothing waits for a transaction that is older."""
 
 
 class AppendFailure(Struct, frozen=True):
