@@ -52,7 +52,7 @@ _LATE: Final = {
 def serve_calls(context: Context, instances: Instances) -> None:
     """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
     serve = context.node.calls.incoming.serve
-    serve(AppendInTransaction, partial(append_in_transaction, context.node))
+    serve(AppendInTransaction, partial(append_in_transaction, context))
     serve(AwaitStable, partial(await_stable, context.node))
     serve(CommitConsumed, partial(commit_consumed, context, instances))
 

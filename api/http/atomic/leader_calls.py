@@ -12,7 +12,8 @@ from msgspec import Struct
 from api.batch_checks import check_if_long
 from api.http.atomic.bodies import TRANSACTION_TIMEOUT_MS
 from api.http.atomic.receipts import Placement
-from api.http.routing.context import now_ms
+from api.http.protocol.in_flight import RequestBytes
+from api.http.routing.context import Context, now_ms
 from api.http.writes.clock_skew import correct_timestamps
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
@@ -49,13 +50,19 @@ class AwaitStable(BrokerCall[bool], frozen=True):
     offsets: list[tuple[TransactionPartition, int]]
 
 
-async def append_in_transaction(node: Node, asked: AppendInTransaction) -> list[Placement | AppendFailure]:
+async def append_in_transaction(context: Context, asked: AppendInTransaction) -> list[Placement | AppendFailure]:
+    node = context.node
     batches = {node.replica(one.topic_id, one.partition): data for one, data in asked.batches}
     deadline_s = asyncio.get_running_loop().time() + REPLICAS_WAIT_MS / 1000
-    verified = await node.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
-    return await asyncio.gather(
-        *(_append(asked, replica, bytearray(data), verified, deadline_s) for replica, data in batches.items())
-    )
+    held = RequestBytes(context.in_flight)
+    held.change_body(sum(map(len, batches.values())))
+    try:
+        verified = await node.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
+        return await asyncio.gather(
+            *(_append(asked, replica, bytearray(data), verified, deadline_s) for replica, data in batches.items())
+        )
+    finally:
+        held.release()
 
 
 async def _append(
