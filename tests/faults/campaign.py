@@ -1,12 +1,13 @@
 """Minutes of faults on real processes, judged by the checker: what `scripts/faults` runs.
 
---minutes N         how long; rounds of a few cycles each, every round a topic of its own
+--minutes N         how long; rounds of a few cycles each, every round with topics of its own
 --seed N            draws the same kinds of faults in the same order, at the same kinds of victims, for as long
                     (processes and clocks make each run another one)
 --only a,b          these kinds of faults: see --list
 --nodes 3|5         how many; a topic has three replicas
 --network KIND      between the nodes: namespaces (faults on packets) or proxies (on bytes, without any privilege);
                     without it namespaces where they can be had
+--think-ms N        the pause between two requests of a plain producer, 10 by default: more on a busy machine
 --keep FOLDER       put the nodes' folders and histories there and leave them; without it they go, unless something
                     was found
 """
@@ -38,14 +39,23 @@ from tests.faults.namespaces import NoNamespacesError
 from tests.faults.network_choice import Choice
 from tests.faults.own_namespace import bring_loopback_up
 from tests.faults.replicated_workload import ReplicatedWorkload
-from tests.faults.tally import ALL, Cycle, Tally
+from tests.faults.tally import ALL, Cycle, Tally, transaction_table
+from tests.faults.transactions import history as transaction_history
+from tests.faults.transactions.history import Ending, count_endings
+from tests.faults.transactions.judgement import judge_transactions, wait_until_healed
+from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS, TransactionWorkload
 
 PARTITIONS = 6
 CYCLES_A_ROUND = 6
 STRIKE_S = (0.3, 8.0)
 QUIET_RECORDS = (50, 600)
 VIOLATIONS_SHOWN = 12
-THINK_S = 0.01
+THINK_MS = 10.0
+SETTINGS = (
+    "log.flush.offset.checkpoint.interval.ms=500",
+    "offsets.retention.minutes=525600",  # longer than any jump of a clock
+    *SMALL_INTERNAL_TOPICS,
+)
 
 
 @dataclass(slots=True)
@@ -56,9 +66,13 @@ class Campaign:
     names: list[str]
     seed: int
     directory: Path
+    think_ms: float = THINK_MS
     tally: Tally = dataclasses.field(default_factory=Tally)
     counts: Counter[str] = dataclasses.field(default_factory=Counter)
     found: list[Violation] = dataclasses.field(default_factory=list)
+    endings: Counter[tuple[str, Ending]] = dataclasses.field(default_factory=Counter)
+    resumed_s_max: float = 0.0
+    """From the end of a fault until every transactional client had committed again, and the readers had that."""
     cycles: int = 0
     ran_minutes: float = 0.0
 
@@ -80,41 +94,52 @@ class Campaign:
     # --- one round ----------------------------------------------------------------------------------------------------
 
     def _round(self, number: int, end_s: float) -> None:
-        """Run one round with a topic of its own, and judge it in whatever state it ends."""
+        """Run one round with topics of its own, and judge it in whatever state it ends."""
         topic, chance = f"round-{number}", random.Random(f"{self.seed} round {number}")
-        configs = {"min.insync.replicas": "2", "segment.bytes": chance.choice(("65536", "1073741824"))}
-        create(self.field, topic, configs)
+        transactions = TransactionWorkload(self.field.nodes, topic, chance)
+        create(self.field, topic, PARTITIONS, segment_bytes=chance.choice((2**16, 2**30)))
+        create(self.field, transactions.topic, transactions.partitions, segment_bytes=chance.choice((2**14, 2**30)))
         workload = ReplicatedWorkload(self.field.nodes, topic, PARTITIONS, chance)
-        workload.think_s = THINK_S
+        workload.think_s = self.think_ms / 1000
         workload.start(producers=2, pollers=1)
         workload.start_replicated(idempotent=2, kafka=1, consumers=1)
+        transactions.start()
         cycles: list[Cycle] = []
         judgement = Judgement()
         try:
             with judgement.attempt():
+                transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
-                    self._cycle(topic, workload, cycles)
+                    self._cycle(topic, workload, transactions, cycles)
                 workload.wait_for_more(PARTITIONS)
             if judgement.failures:
                 for mend in (self.field.heal, self.field.begin_dead):
                     with judgement.attempt():
                         mend()
+            judge_transactions(judgement, self.field.cluster, transactions)
             judge(judgement, self.field.cluster, topic, PARTITIONS, workload)
         except BaseException:  # interrupted: do not wait for clients that wait for nodes
             workload.abandon()
+            transactions.abandon()
             raise
         finally:
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
             self.counts["acknowledged without an offset"] += workload.placeless
             save(workload.history, self.directory / f"{topic}.jsonl")
+            transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
+            self.counts += transactions.context.counts
         judgement.raise_first()
+        self.endings += count_endings(transactions.history)
         if not self.found:
-            delete(self.field, topic)
-            (self.directory / f"{topic}.jsonl").unlink()
+            for name in (topic, transactions.topic):
+                delete(self.field, name)
+                (self.directory / f"{name}.jsonl").unlink()
 
-    def _cycle(self, topic: str, workload: ReplicatedWorkload, cycles: list[Cycle]) -> None:
-        """Write without faults, inject one or several at once, end them, and wait for L1.
+    def _cycle(
+        self, topic: str, workload: ReplicatedWorkload, transactions: TransactionWorkload, cycles: list[Cycle]
+    ) -> None:
+        """Write without faults, inject one or several at once, end them, and wait for L1 and T3.
 
         Each cycle has its own random numbers, so what one fault draws does not change later cycles.
         """
@@ -123,7 +148,7 @@ class Campaign:
         workload.wait_for_more(chance.randint(*QUIET_RECORDS), timeout_s=60)
         kinds, lasts_s = fault_kinds.choose(self.names, chance), chance.uniform(*STRIKE_S)
         victim = fault_kinds.draw_victim(self.field, topic, PARTITIONS, chance)
-        strike = Strike(self.field, topic, victim, chance, workload.history)
+        strike = Strike(self.field, topic, victim, chance, workload.history, transactions=transactions)
         is_hit = kinds != [NOTHING] and bool(workload.in_flight) and strike.hits_a_leader
         now = time.strftime("%H:%M:%S")
         say(f"{now} {topic}: {' + '.join(kinds)} at node {victim.node_id} for {lasts_s:.1f} s")
@@ -143,6 +168,8 @@ class Campaign:
             self.counts["calls that failed or were delayed"] = sum(
                 calls.failures for calls in self.field.calls.values()
             )
+        wait_until_healed(self.field.cluster, transactions, within.began_s)
+        self.resumed_s_max = max(self.resumed_s_max, within.passed_s)
 
     def _heal(self, topic: str, workload: ReplicatedWorkload, within: Deadline) -> None:
         """Wait for L1, all of it by one deadline."""
@@ -153,14 +180,16 @@ class Campaign:
             workload.wait_for_write(partition, within)
 
 
-def create(field: Battlefield, topic: str, configs: dict[str, str]) -> None:
+def create(field: Battlefield, topic: str, partitions: int, *, segment_bytes: int) -> None:
+    configs = {"min.insync.replicas": "2", "segment.bytes": str(segment_bytes)}
+
     def created() -> bool:
         with field.nodes[0].client() as client:
-            made = client.create_topic(topic, PARTITIONS, configs, replication_factor=3)
+            made = client.create_topic(topic, partitions, configs, replication_factor=3)
             return made.topic_id is not None or topic in client.topics()
 
     wait_until(created, f"{topic} is created")
-    field.cluster.wait_well(topic, PARTITIONS)
+    field.cluster.wait_well(topic, partitions)
 
 
 def delete(field: Battlefield, topic: str) -> None:
@@ -186,6 +215,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--only", "--fault", metavar="KIND,KIND")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument("--network", choices=network_choice.KINDS)
+    parser.add_argument("--think-ms", type=float, default=THINK_MS)
     parser.add_argument("--keep", type=Path, metavar="FOLDER")
     parser.add_argument("--list", action="store_true", help="name the kinds and end")
     options = parser.parse_args()
@@ -213,7 +243,7 @@ def main() -> int:
     can_fail_calls = calls_can_fail()
     names = [name for name in options.names if can_fail_calls or not fault_kinds.needs_compiler(name)]
     again = f"scripts/faults --minutes {options.minutes:g} --seed {seed} --nodes {options.nodes}"
-    again += f" --network {network.kind}"
+    again += f" --network {network.kind} --think-ms {options.think_ms:g}"
     say(f"seed {seed} (again: {again}{f' --only {options.only}' if options.only else ''})")
     say(f"network between the nodes: {network.kind}: {network.why}")
     if len(names) < len(options.names):
@@ -241,12 +271,12 @@ def run(options: argparse.Namespace, names: list[str], seed: int, directory: Pat
         directory / "cluster",
         options.nodes,
         seed,
-        ("log.flush.offset.checkpoint.interval.ms=500",),
+        SETTINGS,
         with_journal=bool({"power", "power-all"} & set(names)),
         can_fail_calls=calls_can_fail(),
         lay=network.lay,
     )
-    campaign = Campaign(field, names, seed, directory)
+    campaign = Campaign(field, names, seed, directory, options.think_ms)
     try:
         campaign.run(options.minutes)
     finally:
@@ -257,13 +287,14 @@ def run(options: argparse.Namespace, names: list[str], seed: int, directory: Pat
 
 def show(campaign: Campaign) -> None:
     tally = campaign.tally
-    say(f"\n{tally.table()}\n")
+    say(f"\n{tally.table()}\n\n{transaction_table(campaign.endings)}\n")
     cycles = tally.rows[ALL].cycles
     say(
         f"{tally.records:,} records acknowledged; {tally.hit_leader} of {cycles} cycles hit a leader or the controller "
         f"with requests in flight; outside of faults {tally.outside_share:.1%} of requests were acknowledged; "
         f"{campaign.ran_minutes:.1f} minutes"
     )
+    say(f"transactions were committed and read again at most {campaign.resumed_s_max:.1f} s after a fault")
     if tally.unjudged:
         say(f"{tally.unjudged:,} requests of rounds that could not be judged as a whole are not counted above")
     for what, count in sorted((+campaign.counts).items()):

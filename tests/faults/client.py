@@ -165,12 +165,12 @@ class Client:
 
     # --- read ---------------------------------------------------------------------------------------------------------
 
-    def poll(self, topic: str, partition: int, offset: int, *, timeout_ms: int = 0) -> Poll | None:
-        """Return everything that one fetch returns; None without an answer."""
+    def poll(self, topic: str, partition: int, offset: int, *, timeout_ms: int = 0, limit: int = 0) -> Poll | None:
+        """Return what one fetch returns, at most `limit` records if that is set; None without an answer."""
         began_s = time.monotonic()
         path = f"{TOPICS}/{topic}/partitions/{partition}/records?offset={offset}&timeout={timeout_ms}&format=string"
         try:
-            answer = self.get(path)
+            answer = self.get(f"{path}&max_records={limit}" if limit else path)
         except (NotSentError, DoubtfulError):
             return None
         if answer.status != 200:

@@ -12,10 +12,11 @@ from pathlib import Path
 ZEROED_BYTES = 512
 SEGMENT_WEIGHT = 4
 KINDS = {
-    "segment": "data/{topic}-*/*.log",
-    "index": "data/{topic}-*/*index",
+    "segment": "data/{topic}-[0-9]*/*.log",
+    "index": "data/{topic}-[0-9]*/*index",
     "checkpoint": "data/*checkpoint",
-    "epochs": "data/{topic}-*/leader-epoch-checkpoint",
+    "epochs": "data/{topic}-[0-9]*/leader-epoch-checkpoint",
+    "producers": "data/{topic}-[0-9]*/*.snapshot",
     "journal": "metadata/journal*",
 }
 

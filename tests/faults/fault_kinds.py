@@ -27,6 +27,7 @@ from tests.faults.corruption import corrupt
 from tests.faults.harness import HEALED_S, Deadline, Node, wait_until
 from tests.faults.history import Operation
 from tests.faults.preload import DATA, METADATA, FailingCalls
+from tests.faults.transactions.workload import TransactionWorkload
 
 CLOCK_JUMPS_MS = (-30 * 86_400_000, -3_600_000, -5_000, 5_000, 3_600_000, 30 * 86_400_000)
 SLOW_SYNCS_S = (0.05, 2.0)
@@ -46,6 +47,11 @@ class Strike:
     history: list[Operation]
     """For what a kind itself reads of the topic."""
     counts: Counter[str] = field(default_factory=Counter)
+    transactions: TransactionWorkload | None = None
+
+    @property
+    def topics(self) -> list[str]:
+        return [self.topic] if self.transactions is None else [self.topic, self.transactions.topic]
 
     @property
     def others(self) -> list[Node]:
@@ -265,7 +271,7 @@ def corruption(strike: Strike) -> Iterator[None]:
     partition with damaged records.
     """
     strike.victim.kill()
-    damage = corrupt(strike.victim.directory, strike.topic, strike.chance)
+    damage = corrupt(strike.victim.directory, strike.chance.choice(strike.topics), strike.chance)
     strike.counts[damage.what] += 1
     strike.field.start(strike.victim)
     yield
@@ -276,14 +282,14 @@ def corruption(strike: Strike) -> Iterator[None]:
         damage.take_back()
         strike.field.begin_dead()
     damage.close()
-    if damage.kind in {"segment", "index", "epochs"}:
+    if damage.kind in {"segment", "index", "epochs", "producers"}:
         _read_through(strike, damage.file)
 
 
 def _read_through(strike: Strike, file: Path) -> None:
     """Make the victim lead the damaged partition, and read it there: no wrong record is served (S18)."""
-    partition = int(file.parent.name.partition(".")[0].rpartition("-")[2])
-    replica, to = f"{strike.topic}-{partition}", str(strike.victim.node_id)
+    replica, to = file.parent.name.partition(".")[0], str(strike.victim.node_id)
+    topic, _, partition = replica.rpartition("-")
 
     def leads() -> bool:
         with contextlib.suppress(AssertionError, subprocess.TimeoutExpired):
@@ -294,9 +300,13 @@ def _read_through(strike: Strike, file: Path) -> None:
     within = Deadline(HEALED_S)
     strike.field.cluster.wait_ready(within)
     within.wait_until(leads, f"node {to} leads {replica} when asked to")
+    if topic != strike.topic:
+        strike.transactions.reread(strike.victim, Deadline(HEALED_S))
+        strike.counts["transactions' partitions read through a damaged leader"] += 1
+        return
     offset = 0
     with strike.victim.client() as client:
-        while (polled := client.poll(strike.topic, partition, offset)) is not None and polled.records:
+        while (polled := client.poll(topic, int(partition), offset)) is not None and polled.records:
             strike.history.append(polled)
             offset = polled.records[-1][0] + 1
             strike.counts["records read through a damaged leader"] += len(polled.records)
@@ -327,10 +337,15 @@ def growth(strike: Strike) -> Iterator[None]:
     try:
         with strike.field.network.newcomer(cluster) as newcomer:
             replicas = [newcomer, *strike.chance.sample(before, min(len(before), 2))]
-            cluster.kraft("partition", "move", strike.topic, "--to", ",".join(map(str, replicas)))
+            _move(strike, replicas)
             yield
     finally:
-        cluster.kraft("partition", "move", strike.topic, "--to", ",".join(map(str, before)))
+        _move(strike, before)
+
+
+def _move(strike: Strike, replicas: list[int]) -> None:
+    for topic in strike.topics:
+        strike.field.cluster.kraft("partition", "move", topic, "--to", ",".join(map(str, replicas)))
 
 
 @contextlib.contextmanager

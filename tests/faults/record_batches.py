@@ -11,6 +11,7 @@ from crc32c import crc32c
 
 HEADER = struct.Struct(">qiibIhiqqqhii")
 CRC_COVERS_FROM = 21
+TRANSACTIONAL, CONTROL = 0x10, 0x20
 
 
 def varint(value: int) -> bytes:
@@ -44,7 +45,26 @@ class Producer(NamedTuple):
 NO_PRODUCER = Producer()
 
 
-def encode(values: tuple[str, ...], *, timestamp_ms: int, producer: Producer = NO_PRODUCER) -> bytes:
+class Record(NamedTuple):
+    offset: int
+    key: bytes | None
+    value: bytes | None
+
+
+class Batch(NamedTuple):
+    """Compaction may have removed some of its records, or all."""
+
+    base_offset: int
+    last_offset: int
+    leader_epoch: int
+    attributes: int
+    producer: Producer
+    records: list[Record]
+
+
+def encode(
+    values: tuple[str, ...], *, timestamp_ms: int, producer: Producer = NO_PRODUCER, attributes: int = 0
+) -> bytes:
     """Encode an uncompressed batch of records without keys."""
     records = bytearray()
     for index, value in enumerate(values):
@@ -52,37 +72,49 @@ def encode(values: tuple[str, ...], *, timestamp_ms: int, producer: Producer = N
         body = b"\0" + varint(0) + varint(index) + varint(-1) + varint(len(content)) + content + varint(0)
         records += varint(len(body)) + body
     count = len(values)
-    tail = struct.pack(">hiqqqhii", 0, count - 1, timestamp_ms, timestamp_ms, *producer, count) + records
+    tail = struct.pack(">hiqqqhii", attributes, count - 1, timestamp_ms, timestamp_ms, *producer, count) + records
     head = struct.pack(">qiibI", 0, len(tail) + CRC_COVERS_FROM - 12, -1, 2, crc32c(tail))
     return head + tail
 
 
 def decode(buffer: bytes) -> Iterator[tuple[int, str]]:
-    """Yield (offset, value) of every record in `buffer`."""
+    """Yield (offset, value) of every record in `buffer`, whose batches must have a record at each offset."""
+    for batch in parse(buffer):
+        offsets = [record.offset for record in batch.records]
+        if offsets != list(range(batch.base_offset, batch.last_offset + 1)):
+            raise ValueError(f"the batch from {batch.base_offset} to {batch.last_offset} has the offsets {offsets}")
+        yield from ((record.offset, (record.value or b"").decode()) for record in batch.records)
+
+
+def parse(buffer: bytes) -> Iterator[Batch]:
+    """Yield the batches of `buffer`, which must be uncompressed."""
     position = 0
     while position < len(buffer):
         if position + HEADER.size > len(buffer):
             raise ValueError(f"{len(buffer) - position} bytes are no batch")
-        base_offset, length, _, magic, crc, _, last_delta, *_, count = HEADER.unpack_from(buffer, position)
+        header = HEADER.unpack_from(buffer, position)
+        base_offset, length, leader_epoch, magic, crc, attributes, last_delta, _, _, *producer, count = header
         end = position + 12 + length
         if magic != 2 or end > len(buffer) or crc != crc32c(buffer[position + CRC_COVERS_FROM : end]):
             raise ValueError(f"the batch at offset {base_offset} is broken")
-        if last_delta != count - 1:
-            raise ValueError(f"the batch at offset {base_offset} has {count} records up to offset delta {last_delta}")
-        at = position + HEADER.size
-        for index in range(count):
-            at, record = _record(buffer, at)
-            if record[0] != index:
-                raise ValueError(f"the record {index} of the batch at {base_offset} has offset delta {record[0]}")
-            yield base_offset + index, record[1]
+        at, records = position + HEADER.size, []
+        for _ in range(count):
+            at, record = _record(buffer, at, base_offset)
+            records.append(record)
+        yield Batch(base_offset, base_offset + last_delta, leader_epoch, attributes, Producer(*producer), records)
         position = end
 
 
-def _record(buffer: bytes, at: int) -> tuple[int, tuple[int, str]]:
+def _record(buffer: bytes, at: int, base_offset: int) -> tuple[int, Record]:
     length, at = read_varint(buffer, at)
     end = at + length
     _, at = read_varint(buffer, at + 1)
     offset_delta, at = read_varint(buffer, at)
-    key_bytes, at = read_varint(buffer, at)
-    value_bytes, at = read_varint(buffer, at + max(0, key_bytes))
-    return end, (offset_delta, buffer[at : at + value_bytes].decode())
+    key, at = _read_bytes(buffer, at)
+    value, _ = _read_bytes(buffer, at)
+    return end, Record(base_offset + offset_delta, key, value)
+
+
+def _read_bytes(buffer: bytes, at: int) -> tuple[bytes | None, int]:
+    size, at = read_varint(buffer, at)
+    return (None, at) if size < 0 else (buffer[at : at + size], at + size)

@@ -16,19 +16,23 @@ LENGTH = struct.Struct(">qi")
 BATCH = struct.Struct(">qii")
 
 
+def replica_folders(node_directory: Path, topic: str, partition: int) -> list[Path]:
+    folders = node_directory.glob(f"data/{topic}-{partition}.*")
+    return sorted(folder for folder in folders if not folder.name.endswith(".deleted"))
+
+
 def read_replica(node_directory: Path, node_id: int, topic: str, partition: int) -> Final | None:
     """Read all records of the partition on this node's disk; None if there is no folder."""
-    folders = list(node_directory.glob(f"data/{topic}-{partition}.*"))
-    folders = [folder for folder in folders if not folder.name.endswith(".deleted")]
+    folders = replica_folders(node_directory, topic, partition)
     if not folders:
         return None
-    folder, *others = sorted(folders)
+    folder, *others = folders
     segments = sorted(folder.glob("*.log"))
     records: list[tuple[int, str]] = []
     epochs: list[tuple[int, int]] = []
     damage = [f"there is {other.name} too" for other in others]
     for segment in segments:
-        for batch in _whole_batches(segment.read_bytes()):
+        for batch in whole_batches(segment.read_bytes()):
             try:
                 records += list(decode(batch))
             except (ValueError, IndexError) as error:
@@ -42,7 +46,7 @@ def read_replica(node_directory: Path, node_id: int, topic: str, partition: int)
     return Final(f"{topic}-{partition}", tuple(records), start, source, tuple(epochs), "; ".join(damage))
 
 
-def _whole_batches(content: bytes) -> Iterator[bytes]:
+def whole_batches(content: bytes) -> Iterator[bytes]:
     position = 0
     while position + LENGTH.size <= len(content):
         _, length = LENGTH.unpack_from(content, position)

@@ -15,12 +15,14 @@ from math import inf
 from tests.faults.checker import Violation
 from tests.faults.fault_kinds import NOTHING
 from tests.faults.history import Operation, Outcome, Send
+from tests.faults.transactions.history import Ending
 
 QUIET_SHARE_MIN = 0.5
 ANSWERED_S = 10.0
 """A request without an outcome after this time was not answered within its timeout."""
 LOST = {"lost-write", "acked-not-on-replica", "lost-read", "offset-gap", "torn-send", "lost-topic", "lost-beginning"}
-DUPLICATED = {"duplicate"}
+LOST |= {"lost-commit", "torn-transaction", "never-processed", "offset-without-records", "records-without-offset"}
+DUPLICATED = {"duplicate", "processed-twice"}
 ALL = "all"
 HEAD = ("fault", "cycles", "acked", "failed", "unknown", "lost", "duplicated", "diverged", "silent", "healed in")
 
@@ -137,9 +139,20 @@ class Tally:
     def table(self) -> str:
         """The table to print; `lost` to `diverged` count violations."""
         names = sorted(self.rows, key=lambda name: (name == ALL, name))
-        lines = [HEAD, *(_line(name, self.rows[name]) for name in names)]
-        widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-        return "\n".join("  ".join(map(_cell, line, widths)) for line in lines)
+        return _aligned([HEAD, *(_line(name, self.rows[name]) for name in names)])
+
+
+def transaction_table(endings: Counter[tuple[str, Ending]]) -> str:
+    """The table to print: a row for each kind of client."""
+    clients = sorted({client for client, _ in endings})
+    rows = {client: [endings[client, ending] for ending in Ending] for client in clients}
+    rows[ALL] = [sum(endings[client, ending] for client in clients) for ending in Ending]
+    return _aligned([("transactions", *Ending), *((name, *(f"{n:,}" for n in row)) for name, row in rows.items())])
+
+
+def _aligned(lines: list[tuple[str, ...]]) -> str:
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    return "\n".join("  ".join(map(_cell, line, widths)) for line in lines)
 
 
 def _line(name: str, row: Row) -> tuple[str, ...]:

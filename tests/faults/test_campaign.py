@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.fault_kinds import KINDS
+from tests.faults.transactions.workload import CLIENTS
 
 PROJECT = Path(__file__).resolve().parents[2]
 MODULE = [sys.executable, "-m", "tests.faults.campaign"]
@@ -59,6 +60,8 @@ def test_a_short_campaign_prints_its_table_and_finds_nothing(tmp_path: Path):
     total = next(line.split() for line in ran.stdout.splitlines() if line.startswith("all "))
     assert int(total[1]) >= 1
     assert ["0", "0", "0"] == total[5:8]
+    for client in CLIENTS:
+        assert re.search(rf"^{client} +[1-9]", ran.stdout, re.MULTILINE), "it has committed transactions"
     assert re.search(r"again: scripts/faults .*--seed 1 ", ran.stdout)
     assert [] == descendants(tmp_path)
 

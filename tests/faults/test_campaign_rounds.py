@@ -74,6 +74,17 @@ class Clients:
     read_everything = wait_for_readers = nothing
 
 
+class Transactions:
+    """A transactional workload that does nothing."""
+
+    partitions, history, context = 1, (), SimpleNamespace(counts={})
+
+    def __init__(self, _: object, source: str, __: object) -> None:
+        self.topic = f"{source}-transactions"
+
+    start = wait_for_progress = abandon = Clients.nothing
+
+
 @pytest.fixture
 def field(monkeypatch: pytest.MonkeyPatch) -> Field:
     """Rounds of three cycles that take no time; whatever they end with counts as judged."""
@@ -83,8 +94,9 @@ def field(monkeypatch: pytest.MonkeyPatch) -> Field:
         judgement.is_judged = True
 
     monkeypatch.setattr(campaigning, "ReplicatedWorkload", type("Bound", (Clients,), {"field": field}))
-    monkeypatch.setattr(campaigning, "create", lambda *_: None)
-    monkeypatch.setattr(campaigning, "delete", lambda *_: None)
+    monkeypatch.setattr(campaigning, "TransactionWorkload", Transactions)
+    for step in ("create", "delete", "judge_transactions", "wait_until_healed"):
+        monkeypatch.setattr(campaigning, step, lambda *_, **__: None)
     monkeypatch.setattr(campaigning, "judge", judge)
     monkeypatch.setattr(campaigning, "STRIKE_S", (0.0, 0.0))
     monkeypatch.setattr(campaigning, "CYCLES_A_ROUND", 3)

@@ -14,6 +14,7 @@ def node(tmp_path: Path) -> Path:
     for name in (
         "data/pay-0.id/00000000000000000000.log",
         "data/pay-0.id/00000000000000000000.index",
+        "data/pay-0.id/00000000000000000009.snapshot",
         "data/pay-0.id/leader-epoch-checkpoint",
         "data/recovery-point-offset-checkpoint",
         "data/other-0.id/00000000000000000000.log",

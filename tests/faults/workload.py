@@ -6,23 +6,23 @@
 import contextlib
 import itertools
 import random
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from tests.faults.client import DoubtfulError, NotSentError
+from tests.faults.client_threads import ClientThreads
 from tests.faults.harness import READY_S, Deadline, Node, wait_until
 from tests.faults.history import Final, Operation, Outcome, Send
 
 PAUSE_S = 0.02
-STOP_S = 30.0
 
 
-class Workload:
+class Workload(ClientThreads):
     """All clients of a test; `history` grows from several threads (a list append is atomic)."""
 
     def __init__(self, nodes: Sequence[Node], topic: str, partitions: int, chance: random.Random) -> None:
+        super().__init__(chance)
         self.history: list[Operation] = []
         self.acknowledged = 0
         self.think_s = 0.0
@@ -30,60 +30,17 @@ class Workload:
         self._nodes = tuple(nodes)
         self._topic = topic
         self._partitions = partitions
-        self._chance = chance
-        self._stopping = threading.Event()
-        self._has_read_all = threading.Event()
-        self._threads: list[threading.Thread] = []
-        self._readers: list[threading.Thread] = []
         self.positions: dict[str, dict[int, int]] = {}
         """The position of each reader in each partition."""
         self._finals: list[Final] = []
         self._under_way: dict[str, Send] = {}
         """Unanswered sends by their first value; the thread that removes one records its outcome."""
-        self._errors: list[BaseException] = []
         self._probes = itertools.count()
 
     def start(self, *, producers: int = 3, pollers: int = 1, creators: int = 0) -> None:
         for work, count in ((self._produce, producers), (self._create, creators)):
             self._begin(work, count)
         self._begin_reader(self._poll, pollers)
-
-    def _begin(self, work: Callable[[str, random.Random], None], count: int) -> None:
-        for index in range(count):
-            seed = self._chance.randrange(2**32)
-            name = f"{work.__name__.strip('_')}-{index}"
-            thread = threading.Thread(target=self._run, args=(work, name, random.Random(seed)), name=name, daemon=True)
-            self._threads.append(thread)
-            thread.start()
-
-    def _begin_reader(self, work: Callable[[str, random.Random], None], count: int) -> None:
-        before = len(self._threads)
-        self._begin(work, count)
-        self._readers += self._threads[before:]
-        del self._threads[before:]
-
-    def abandon(self) -> None:
-        """Stop without waiting; the threads end with the process."""
-        self._stopping.set()
-        self._has_read_all.set()
-
-    def stop(self) -> None:
-        self.stop_writing()
-        self._has_read_all.set()
-        self._join(self._readers)
-
-    def stop_writing(self) -> None:
-        """Stop the producers; readers continue."""
-        self._stopping.set()
-        self._join(self._threads)
-
-    def _join(self, threads: list[threading.Thread]) -> None:
-        for thread in threads:
-            thread.join(STOP_S)
-            assert not thread.is_alive(), f"{thread.name} hangs: a request was not answered by its timeout (L1)"
-        threads.clear()
-        if self._errors:
-            raise self._errors[0]
 
     def wait_for_readers(self, deadline: Deadline) -> None:
         """Wait until every reader has reached the ends that `read_everything` found (L1)."""
@@ -143,12 +100,6 @@ class Workload:
 
         deadline.wait_until(read, f"{self._topic}-{partition} can be read")
         return found[0]
-
-    def _run(self, work: Callable[[str, random.Random], None], name: str, chance: random.Random) -> None:
-        try:
-            work(name, chance)
-        except BaseException as error:  # noqa: BLE001 - raised by stop(), in the test's own thread
-            self._errors.append(error)
 
     def _produce(self, name: str, chance: random.Random) -> None:
         counter = itertools.count()
