@@ -27,20 +27,26 @@ ENTRIES_KEPT = 1000
 RESTARTS_MAX = 10
 
 
+def unpack(commit: str, folder: Path) -> str:
+    """Put the sources of a commit there; returns the value of PYTHONPATH that runs them."""
+    made = subprocess.run(["git", "archive", commit], cwd=PROJECT, capture_output=True, check=False)
+    if made.returncode != 0:
+        pytest.skip(f"git does not have the commit {commit}")
+    with tarfile.open(fileobj=BytesIO(made.stdout)) as archive:
+        archive.extractall(folder, filter="data")
+    return str(folder / "scripts/bundle")
+
+
 @pytest.fixture(scope="module")
 def last_release(tmp_path_factory: pytest.TempPathFactory) -> str:
     """The value of PYTHONPATH that runs it; it takes snapshots as often as the nodes of this release."""
-    made = subprocess.run(["git", "archive", LAST_RELEASE], cwd=PROJECT, capture_output=True, check=False)
-    if made.returncode != 0:
-        pytest.skip(f"git does not have the last release, {LAST_RELEASE}")
     folder = tmp_path_factory.mktemp("last-release")
-    with tarfile.open(fileobj=BytesIO(made.stdout)) as archive:
-        archive.extractall(folder, filter="data")
+    path = unpack(LAST_RELEASE, folder)
     config = folder / "kraft/quorum_config.py"
     text = config.read_text()
     assert "snapshot_entries: int = 5_000" in text
     config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
-    return str(folder / "scripts/bundle")
+    return path
 
 
 class Upgrade(RollingRestarts):

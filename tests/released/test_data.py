@@ -1,5 +1,6 @@
-"""A cluster that release 1 wrote opens whole: every record, setting and committed offset."""
+"""A cluster that release 1 wrote opens whole: every record, setting, committed offset and idempotent producer."""
 
+import contextlib
 import json
 import os
 import re
@@ -7,16 +8,24 @@ import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
+from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
 from cli.local.ports import free_ports
+from tests.faults import record_batches
+from tests.faults.harness import Node
+from tests.faults.replica_logs import whole_batches
+from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
+NEXT_IN_ORDERS = record_batches.Producer(2001, 0, 117)
+"""Where the last producer of orders-0 stopped."""
 
 
 class Released:
@@ -27,10 +36,20 @@ class Released:
             archive.extractall(folder, filter="data")
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
         self.data = folder / "kraft-data"
+        segments = sorted(self.data.glob("node-1/data/state-0.*/*.log"))
+        self.state_batches = [batch for segment in segments for batch in whole_batches(segment.read_bytes())]
         self._use_free_ports()
-        self.kraft("up", "--data-dir", str(self.data))
+        self.kraft("up")
         (listener,) = re.findall(r"^listeners=\w+://(.*)$", self._files()[0].read_text(), flags=re.MULTILINE)
         self.client = {"bootstrap.servers": listener}
+
+    def produce(self, topic: str, batch: bytes) -> int:
+        """Send a batch to partition 0 as a producer does; returns its offset."""
+        node = Node(1, self.data, 0, 0, kafka_port=int(self.client["bootstrap.servers"].rpartition(":")[2]))
+        data = (TopicProduceData(name=topic, partition_data=(PartitionProduceData(index=0, records=batch),)),)
+        request = ProduceRequest(acks=-1, timeout=timedelta(seconds=2), topic_data=data)
+        with contextlib.closing(KafkaRequests([node], patience_s=60)) as requests:
+            return requests.ask(Leader(topic, 0), request, lambda a: a.responses[0].partition_responses[0]).base_offset
 
     def _files(self) -> list[Path]:
         return [*sorted(self.data.glob("node-*/server.properties")), self.data / "cluster.json"]
@@ -44,6 +63,7 @@ class Released:
 
     def kraft(self, *arguments: str) -> None:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("KRAFT_", "KAFKA_"))}
+        environment["KRAFT_DATA_DIR"] = str(self.data)
         ended = subprocess.run([*KRAFT, *arguments], capture_output=True, env=environment, text=True, check=False)
         assert 0 == ended.returncode, ended.stderr
 
@@ -52,7 +72,7 @@ class Released:
 def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
     cluster = Released(tmp_path_factory.mktemp("released"))
     yield cluster
-    cluster.kraft("down", "--data-dir", str(cluster.data))
+    cluster.kraft("down")
 
 
 def test_every_record_is_there(released):
@@ -99,3 +119,44 @@ def test_settings_and_committed_offsets_are_there(released):
     wanted = [TopicPartition(topic, partition) for topic, partition in committed]
     (listed,) = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing", wanted)]).values()
     assert committed == {(one.topic, one.partition): one.offset for one in listed.result(30).topic_partitions}
+
+
+def order(number: int) -> bytes:
+    """A further batch of the last producer of orders-0."""
+    producer = NEXT_IN_ORDERS._replace(base_sequence=NEXT_IN_ORDERS.base_sequence + number)
+    return record_batches.encode((f"order {number}",), timestamp_ms=0, producer=producer)
+
+
+def test_the_retries_of_an_idempotent_producer_are_recognised_and_a_gap_is_refused(released):
+    """The first of the five batches lies before the last snapshot of the producers."""
+    for batch in released.state_batches[-5:]:
+        assert int.from_bytes(batch[:8]) == released.produce("state", bytes(8) + batch[8:])
+    with pytest.raises(StepError, match="OUT_OF_ORDER_SEQUENCE_NUMBER"):
+        released.produce("orders", order(1))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path):
+    released = Released(tmp_path)
+    try:
+        end = released.manifest["partitions"]["orders-0"]["end"]
+        assert end == released.produce("orders", order(0))
+        released.kraft("--yes", "cluster", "upgrade")
+        producer = Producer(released.client | {"transactional.id": "new", "log_level": 0})
+        producer.init_transactions(60)
+        for value, finish in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
+            producer.begin_transaction()
+            producer.produce("orders", value, partition=0)
+            assert 0 == producer.flush(60)
+            finish(60)
+        released.kraft("down")
+        released.kraft("up")
+        assert end == released.produce("orders", order(0))
+        last = released.produce("orders", order(1))
+        with contextlib.closing(Consumer(released.client | {"group.id": "reader"})) as consumer:
+            consumer.assign([TopicPartition("orders", 0, 0)])
+            values = [message.value() for message in read(consumer, until=last + 1)]
+        assert [b"order 0", b"committed", b"order 1"] == values[end:]
+    finally:
+        released.kraft("down")
