@@ -4,7 +4,7 @@
 --seeds A:B         many runs: a line for each finding, and a summary
 --jobs N            with --seeds: the number of processes, by default one per processor
 --shrink            after a finding: leave out the faults that it does not need, and list the others
---only-clocks       only wall clocks are wrong, which must change no leader, session or in-sync replica (S20)
+--kind NAME         what runs and what fails: replication (the default), clocks, transactions, one-failure, a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
 """
@@ -13,8 +13,9 @@ import argparse
 import os
 import sys
 
-from tests.simulation import mutants
-from tests.simulation.campaign import campaign, command, say, shrink
+from tests.simulation.campaign import campaign, command, say, say_transactions, shrink
+from tests.simulation.hunt import MUTANTS, hunt
+from tests.simulation.kinds import KINDS, REPLICATION
 from tests.simulation.run import RunResult, run
 
 
@@ -26,7 +27,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int)
     parser.add_argument("--seeds", metavar="A:B")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)))
-    parser.add_argument("--only-clocks", action="store_true")
+    parser.add_argument("--kind", choices=KINDS, default=REPLICATION)
     parser.add_argument("--without", default="", metavar="N,N")
     parser.add_argument("--shrink", action="store_true")
     parser.add_argument("--mutants", nargs="*", metavar="NAME")
@@ -37,9 +38,9 @@ def main() -> int:
     if options.seeds is not None:
         first, last = map(int, options.seeds.split(":"))
         seeds = range(first, last)
-        return campaign(seeds, jobs=options.jobs, shrinks=options.shrink, only_clocks=options.only_clocks)
+        return campaign(seeds, jobs=options.jobs, shrinks=options.shrink, kind=options.kind)
     without = frozenset(filter(None, options.without.split(",")))
-    ran = run(options.seed or 0, without=without, only_clocks=options.only_clocks)
+    ran = run(options.seed or 0, without=without, kind=options.kind)
     if options.shrink and ran.found is not None:
         ran, without = shrink(ran, without)
     show(ran, without, verbose=options.verbose or ran.found is not None)
@@ -48,11 +49,11 @@ def main() -> int:
 
 def hunt_all(names: list[str]) -> int:
     failed = 0
-    for mutant in mutants.MUTANTS:
+    for mutant in MUTANTS:
         if not names or mutant.name in names:
-            hunt = mutants.hunt(mutant)
-            failed += hunt.has_failed
-            say(str(hunt))
+            hunted = hunt(mutant)
+            failed += hunted.has_failed
+            say(str(hunted))
     return int(failed > 0)
 
 
@@ -65,6 +66,7 @@ def show(ran: RunResult, without: frozenset[str], *, verbose: bool) -> None:
         f"elections, {ran.events} events, healed in {ran.healed_s:.1f} s, trace {ran.trace}"
     )
     say(f"answers {dict(ran.outcomes)}; faults {dict(ran.faults)}")
+    say_transactions([ran])
     if ran.found is not None:
         say(f"FOUND {ran.found.trace if verbose else ran.found}")
         say(f"again: {command(ran, without)}")

@@ -5,18 +5,20 @@ import gc
 import multiprocessing
 import sys
 import time
+from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from statistics import median
 
+from tests.simulation.kinds import REPLICATION
 from tests.simulation.run import RunResult, run
 
 
-def campaign(seeds: range, *, jobs: int, shrinks: bool, only_clocks: bool = False) -> int:
+def campaign(seeds: range, *, jobs: int, shrinks: bool, kind: str) -> int:
     """Run the seeds and print a summary; returns 1 if one of them found something."""
     runs, cpu_s = [], 0.0
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn")) as pool:
-        for ran, took_s in pool.map(functools.partial(_one, shrinks=shrinks, only_clocks=only_clocks), seeds):
+        for ran, took_s in pool.map(functools.partial(_one, shrinks=shrinks, kind=kind), seeds):
             runs.append(ran)
             cpu_s += took_s
     violations = sum(ran.found is not None for ran in runs)
@@ -28,7 +30,20 @@ def campaign(seeds: range, *, jobs: int, shrinks: bool, only_clocks: bool = Fals
         f"sends, {faults} faults, {elections} elections; {cpu_s:.0f} s of CPU, {cpu_s / len(runs):.2f} s a run, "
         f"{sum(ran.events for ran in runs) / cpu_s:,.0f} events/s"
     )
+    say_transactions(runs)
     return int(violations > 0)
+
+
+def say_transactions(runs: Sequence[RunResult]) -> None:
+    """Print what the transactional producers did, and how long each kind of single failure held up readers."""
+    if counts := sum((ran.transactions for ran in runs), Counter[str]()):
+        say("transactions: " + ", ".join(f"{count:,} {what}" for what, count in counts.most_common()))
+    for failure in sorted({failure for ran in runs for failure in ran.standstills_s}):
+        times_s = [ran.standstills_s[failure] for ran in runs if failure in ran.standstills_s]
+        say(
+            f"{failure}: the last stable offset stood still for {median(times_s):.1f} s (median of {len(times_s)}), "
+            f"at most {max(times_s):.1f} s"
+        )
 
 
 def median_run(runs: Sequence[RunResult]) -> tuple[int, int, int]:
@@ -37,10 +52,10 @@ def median_run(runs: Sequence[RunResult]) -> tuple[int, int, int]:
     return acknowledged, faults, elections
 
 
-def _one(seed: int, *, shrinks: bool, only_clocks: bool) -> tuple[RunResult, float]:
+def _one(seed: int, *, shrinks: bool, kind: str) -> tuple[RunResult, float]:
     """Run one seed of a campaign; returns its result and CPU time."""
     started_s = time.process_time()
-    ran = run(seed, only_clocks=only_clocks)
+    ran = run(seed, kind=kind)
     if ran.found is not None:
         say(f"seed {seed}: {ran.found}; again: {command(ran, frozenset())}")
         if shrinks:
@@ -60,7 +75,7 @@ def shrink(ran: RunResult, without: frozenset[str]) -> tuple[RunResult, frozense
         names, at = ran.fault_names, 0
         while at < len(names):
             fewer = without | frozenset(names[at : at + size])
-            smaller = run(ran.seed, without=fewer, only_clocks=ran.only_clocks)
+            smaller = run(ran.seed, without=fewer, kind=ran.kind)
             if smaller.found is not None and smaller.found.name == broken:
                 ran, without, names = smaller, fewer, smaller.fault_names
             else:
@@ -72,8 +87,8 @@ def shrink(ran: RunResult, without: frozenset[str]) -> tuple[RunResult, frozense
 
 def command(ran: RunResult, without: frozenset[str]) -> str:
     left_out = f" --without {','.join(sorted(without))}" if without else ""
-    only_clocks = " --only-clocks" if ran.only_clocks else ""
-    return f"python -m tests.simulation --seed {ran.seed}{only_clocks}{left_out}"
+    kind = "" if ran.kind == REPLICATION else f" --kind {ran.kind}"
+    return f"python -m tests.simulation --seed {ran.seed}{kind}{left_out}"
 
 
 def say(line: str) -> None:

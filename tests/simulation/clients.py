@@ -18,6 +18,7 @@ from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.client_connection import ANSWER_TIMEOUT_S, PipelinedConnection, connect, error_of
 from tests.simulation.process import port_of
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, OsProcess
+from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.init_producer_id import InitProducerIdRequest
@@ -60,12 +61,14 @@ class Client:
         self.rng = Random(f"{cluster.seed} client {number}")
         self.os_process = OsProcess(FIRST_ADDRESS + number)
         self.outcomes: Counter[str] = Counter()
+        self.answer_timeout_s = ANSWER_TIMEOUT_S
         self.topic_id: UUID | None = None
         self._connections: dict[int, PipelinedConnection] = {}
 
-    def run(self, work: Any, name: str) -> None:
+    def run(self, work: Any, name: str) -> "asyncio.Task[Any]":
         task = self.cluster.loop.create_task(work, name=name, context=self.os_process.context)
         task.add_done_callback(self._ended)
+        return task
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
@@ -95,7 +98,7 @@ class Client:
         L1: every answer arrives in time while all nodes run and are connected.
         """
         were_due = self.cluster.answers_are_due
-        done, waiting = await asyncio.wait(asked, timeout=ANSWER_TIMEOUT_S)
+        done, waiting = await asyncio.wait(asked, timeout=self.answer_timeout_s)
         if waiting:
             connection.close()
             if were_due:
@@ -113,11 +116,11 @@ class Client:
             self.topic_id = topic.topic_id
         return self.topic_id
 
-    def leader_of(self, partition: int) -> int:
+    def leader_of(self, partition: int, name: str = TOPIC) -> int:
         """The partition's leader, or sometimes another node."""
         cluster = self.cluster
-        states = cluster.states()
-        leader = states[partition].leader if states else -1
+        topic = cluster.watch.image.topic(name)
+        leader = -1 if topic is None else topic.partitions[partition].leader
         return self.rng.choice(cluster.node_ids) if leader == -1 or self.rng.random() < 0.02 else leader
 
     async def rest(self, seconds: float = 0.02) -> None:

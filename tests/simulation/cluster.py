@@ -20,7 +20,7 @@ from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.machine import SimulatedMachine
 from tests.simulation.network import Network
 from tests.simulation.partition_checkers import PartitionCheckers
-from tests.simulation.process import SimulatedProcess
+from tests.simulation.process import SHORT_TIMES, SimulatedProcess
 from tests.simulation.quorum import MetadataLog
 from tests.simulation.virtual_loop import VirtualLoop, virtual_loop
 from tests.simulation.watch import TOPIC, Watch
@@ -62,6 +62,8 @@ class SimulatedCluster:
             node_id: SimulatedMachine(node_id, loop, Random(f"{seed} machine {node_id}")) for node_id in self.node_ids
         }
         self.processes: dict[int, SimulatedProcess] = {}
+        self.settings: tuple[str, ...] = SHORT_TIMES
+        """Of all nodes; the last value of a key counts."""
         self.sends_are_over = False
         self.answers_are_due = False
         """All nodes run and are connected, so every request must be answered within its timeout (L1)."""
@@ -181,13 +183,13 @@ class SimulatedCluster:
         if bug is not None:
             raise bug
 
-    async def until(self, condition: object, what: str, within_s: float) -> None:
-        """Wait for `condition()`; raises a violation of L1 after `within_s`."""
+    async def until(self, condition: object, what: str, within_s: float, *, promise: str = "L1") -> None:
+        """Wait for `condition()`; raises a violation of `promise` after `within_s`."""
         assert callable(condition)
         until_s = self.loop.time() + within_s
         while not condition():
             if self.loop.time() > until_s:
-                raise ViolationError("L1", f"after {within_s} s still not: {what}")
+                raise ViolationError(promise, f"after {within_s} s still not: {what}")
             self.haste = 1.0 if until_s - self.loop.time() > within_s - PATIENCE_S else 0.05
             await self.run_for(STEP_S)
 
@@ -244,7 +246,8 @@ class SimulatedCluster:
             and self._all_ready()
             and all(
                 state.leader != -1 and {*state.in_sync_replicas} == {*state.replicas} and not state.is_reassigning
-                for state in self.states()
+                for topic in self.watch.image.topics.values()
+                for state in topic.partitions
             )
         )
 

@@ -4,6 +4,8 @@ The other promises are checked at every event (`watch.py`).
 """
 
 import itertools
+from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -23,12 +25,48 @@ HEALED_WITHIN_S: Final = 30.0
 SETTLED_S: Final = 2.0
 
 
-class Course:
+class Course(ABC):
+    """What clients do in one kind of run."""
+
     def __init__(self, cluster: "SimulatedCluster", nemesis: "Nemesis") -> None:
         self.healed_s = 0.0
         """The time until all replicas were in sync again."""
+        self.transactions = Counter[str]()
+        self.standstills_s: dict[str, float] = {}
+        """By the single failure of a run: the longest time in which a last stable offset did not move."""
         self._cluster = cluster
         self._nemesis = nemesis
+        self._deadline_s = 0.0
+
+    @abstractmethod
+    async def run(self) -> None:
+        """Run all phases; raises the first violation or other error."""
+
+    @abstractmethod
+    def outcomes(self) -> Counter[str]:
+        """The answers that producers got; `ok` counts acknowledged sends."""
+
+    async def _heal_replicas(self) -> None:
+        began_s = self._mend()
+        await self._soon(self._cluster.is_fully_replicated, "all replicas in sync")
+        self.healed_s = self._cluster.loop.time() - began_s
+
+    def _mend(self) -> float:
+        self._cluster.heal()
+        now_s = self._cluster.loop.time()
+        self._deadline_s = now_s + HEALED_WITHIN_S
+        return now_s
+
+    async def _soon(self, condition: Callable[[], bool], what: str) -> None:
+        """Wait for a condition, at most `HEALED_WITHIN_S` after healing."""
+        await self._cluster.until(condition, what, self._deadline_s - self._cluster.loop.time())
+
+
+class ReplicationCourse(Course):
+    """Busy producers without transactions, and readers of all speeds."""
+
+    def __init__(self, cluster: "SimulatedCluster", nemesis: "Nemesis") -> None:
+        super().__init__(cluster, nemesis)
         self._values = itertools.count()
         self._numbers = itertools.count()
         partitions = cluster.partitions_count
@@ -39,10 +77,11 @@ class Course:
         self._consumer = Consumer(cluster, next(self._numbers))
         self._slow_readers = SlowReaders(cluster, next(self._numbers))
         self._memory = MemoryChecker(cluster)
-        self._deadline_s = 0.0
+
+    def outcomes(self) -> Counter[str]:
+        return sum((producer.outcomes for producer in self.producers), Counter[str]())
 
     async def run(self) -> None:
-        """Run all phases; raises the first violation or other error."""
         await self._use_it_while_all_fails()
         await self._heal()
         await self._write_to_new_topics()
@@ -64,9 +103,8 @@ class Course:
 
     async def _heal(self) -> None:
         """Wait until all replicas are in sync, all memory is released, and everything is written and read."""
-        cluster, began_s = self._cluster, self._mend()
-        await self._soon(cluster.is_fully_replicated, "all replicas in sync")
-        self.healed_s = cluster.loop.time() - began_s
+        cluster = self._cluster
+        await self._heal_replicas()
         self._slow_readers.catch_up()  # other clients wait while a few of them fill a node's memory
         await self._soon(self._memory.all_is_given_back, "the memory of all answers given back")
         cluster.answers_are_due = True
@@ -99,13 +137,3 @@ class Course:
         await cluster.until(lambda: producer.has_found_next_leader, what, NEXT_LEADER_WITHIN_S)
         self._mend()
         await self._soon(cluster.is_settled, "every replica up to date after a link was cut")
-
-    def _mend(self) -> float:
-        self._cluster.heal()
-        now_s = self._cluster.loop.time()
-        self._deadline_s = now_s + HEALED_WITHIN_S
-        return now_s
-
-    async def _soon(self, condition: Callable[[], bool], what: str) -> None:
-        """Wait for a condition, at most `HEALED_WITHIN_S` after healing."""
-        await self._cluster.until(condition, what, self._deadline_s - self._cluster.loop.time())

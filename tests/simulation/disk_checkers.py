@@ -1,4 +1,4 @@
-"""The checkers of S19: no use of a disk after a failure, no writes to a disk that is too full.
+"""The checkers of S19: no use of a disk after a failure, nothing but markers on a disk that is too full.
 
 They read failures and free space from the simulated disk, not from the nodes under test.
 """
@@ -13,6 +13,7 @@ from logstore.partition_log import PartitionLog
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.machine import Disk
 from tests.simulation.virtual_loop import CURRENT_PROCESS, OsProcess, current_process
+from wire.record_batch import iterate_batches
 
 NEVER_RETRIED: Final = ("pwrite", "fdatasync", "fsync_directory")
 RESERVED_BYTES: Final = 64 << 20
@@ -69,9 +70,10 @@ class DiskCheckers:
         return free_bytes
 
     def _write(self, real: Any) -> Any:
-        def write(log: PartitionLog, *args: Any) -> None:
-            real(log, *args)
-            self._check(self._may_be_written, log)
+        def write(log: PartitionLog, buffer: Any, *args: Any) -> None:
+            real(log, buffer, *args)
+            may_use_the_reserve = all(batch.is_control for batch in iterate_batches(buffer))  # T3
+            self._check(self._has_not_failed if may_use_the_reserve else self._may_be_written, log)
 
         return write
 

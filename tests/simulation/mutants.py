@@ -4,10 +4,8 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 (`tests/broker/replication/model_mutants.py`), which finds the same bugs in milliseconds.
 """
 
-import time
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
 from uuid import UUID
@@ -30,46 +28,15 @@ from logstore.producers.producer_state import ProducerState
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
+from tests.simulation.kinds import CLOCKS
 from tests.simulation.machine import Clock
+from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.quorum import SimulatedQuorum
-from tests.simulation.run import Finding, run
 from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode, RefusedError
 
-PAGE_BUDGET = 60
-"""Seeds within which a bug must be found."""
-
-
-@dataclass(frozen=True, slots=True)
-class Mutant:
-    """`what` describes the bug. `killed_by`: the invariants it may violate; any other finding needs a look.
-
-    `is_masked`: other guards of whole nodes hide the bug, so the model cluster's long test and the scenario tests must
-    find it.
-    """
-
-    name: str
-    what: str
-    breaks: Callable[[], AbstractContextManager[None]]
-    killed_by: frozenset[str]
-    seeds: int = PAGE_BUDGET
-    only_clocks: bool = False
-    is_masked: bool = False
-
-
-MUTANTS: list[Mutant] = []
-
-
-def mutant(
-    what: str, *killed_by: str, only_clocks: bool = False, is_masked: bool = False
-) -> Callable[[Callable[[], Iterator[None]]], None]:
-    """Add a generator that yields once as a mutant with the generator's name."""
-
-    def add(breaks: Callable[[], Iterator[None]]) -> None:
-        one = Mutant(breaks.__name__, what, contextmanager(breaks), frozenset(killed_by))
-        MUTANTS.append(replace(one, only_clocks=only_clocks, is_masked=is_masked))
-
-    return add
+MUTANTS = Mutants()
+mutant = MUTANTS.add
 
 
 def core_mutant(name: str, what: str, *killed_by: str, is_masked: bool = False) -> None:
@@ -347,13 +314,13 @@ def a_restart_forgets_producers() -> Iterator[None]:
 # ---- clocks
 
 
-@mutant("timers use the wall clock", "S20", only_clocks=True)
+@mutant("timers use the wall clock", "S20", kind=CLOCKS)
 def timers_by_the_wall_clock() -> Iterator[None]:
     with patch.object(Clock, "monotonic_ms", lambda clock: float(clock.wall_ms())):
         yield
 
 
-@mutant("retention trusts modification times after the clock jumped back", "S20", only_clocks=True)
+@mutant("retention trusts modification times after the clock jumped back", "S20", kind=CLOCKS)
 def files_are_as_old_as_they_say() -> Iterator[None]:
     with patch.object(Disk, "clock_went_back", lambda *_: False):
         yield
@@ -411,52 +378,3 @@ def readers_miss_records() -> Iterator[None]:
 
     with patch.object(Replica, "fetch_now", skip):
         yield
-
-
-# ---- the hunt
-
-
-@dataclass(frozen=True, slots=True)
-class Hunt:
-    """The result of searching for a mutant; `found` is the first violation."""
-
-    mutant: Mutant
-    seeds_run: int
-    elapsed_s: float
-    seed: int | None
-    found: Finding | None
-
-    @property
-    def is_killed(self) -> bool:
-        return self.found is not None and self.found.name in self.mutant.killed_by
-
-    @property
-    def has_failed(self) -> bool:
-        """Whether the checkers found nothing, or another violation than expected."""
-        return not self.is_killed and (self.found is not None or not self.mutant.is_masked)
-
-    @property
-    def found_by(self) -> str:
-        """The name of the violation, for the report."""
-        if self.found is None:
-            return ""
-        return self.found.name if self.is_killed else f"something else: {self.found.name}"
-
-    def __str__(self) -> str:
-        name, seeds = f"{self.mutant.name:42}", f"{self.seeds_run:3} seeds, {self.elapsed_s:6.1f} s"
-        if self.found is None:
-            return f"{name} SURVIVED {seeds}" + (", masked by other guards" if self.mutant.is_masked else "")
-        if self.is_killed:
-            return f"{name} killed by {self.found.name:16} after {seeds}"
-        return f"{name} UNEXPECTED FINDING: seed {self.seed}, {self.found} (after {seeds})"
-
-
-def hunt(mutant: Mutant, first_seed: int = 0) -> Hunt:
-    """Run seeds until one finds something, or the budget is spent."""
-    started_s = time.perf_counter()
-    for seed in range(first_seed, first_seed + mutant.seeds):
-        with mutant.breaks():
-            ran = run(seed, only_clocks=mutant.only_clocks)
-        if ran.found is not None:
-            return Hunt(mutant, seed - first_seed + 1, time.perf_counter() - started_s, seed, ran.found)
-    return Hunt(mutant, mutant.seeds, time.perf_counter() - started_s, None, None)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from metadata.requests import DeleteTopicRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.simulation.machine import Countdown
-from tests.simulation.watch import Key
+from tests.simulation.watch import TOPIC, Key
 from wire.identifiers import uuid_to_text
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ FAILING = (
 )  # fmt: skip
 DEADLY = ("", "", "", "checkpoint", "checkpoint", ".log", ".snapshot", ".deleted")
 """Processes die in writes to files with these parts in their path."""
-DERIVED = (".index", ".timeindex", ".snapshot")
+DERIVED = (".index", ".timeindex", ".snapshot", ".txnindex")
 TOO_LITTLE_BYTES = 32 << 20
 """Free space that accepts writes, but must be left to the metadata journal (`log.dir.reserved.bytes`)."""
 SLOW_SYNC_S = (0.05, 0.4)
@@ -66,6 +66,7 @@ class Nemesis:
         self._times = Random(f"{cluster.seed} times of faults")
         self._directed = self._times.choice(DIRECTED)
         self._seldom = Random(f"{cluster.seed} seldom")
+        self._shares = SELDOM
         self._points: Counter[str] = Counter()
         self._number = 0
         self._faults: dict[str, Callable[[], str | None]] = {
@@ -132,7 +133,7 @@ class Nemesis:
         if self.is_over:
             return
         self._points[point] += 1
-        if point in SELDOM and self._seldom.random() >= SELDOM[point]:
+        if point in self._shares and self._seldom.random() >= self._shares[point]:
             return
         name = f"{point.replace(' ', '-')}-{self._points[point]}"
         rng = Random(f"{self.cluster.seed} fault {name}")
@@ -434,21 +435,21 @@ class Nemesis:
         self.cluster.act_as(node_id, lambda: log.delete_records_before(offset))
         return f"{replica.name} before {offset}"
 
-    def _move(self) -> str | None:
+    def _move(self, name: str = TOPIC) -> str | None:
         cluster = self.cluster
-        running, topic = self._ready(), cluster.topic
+        running, topic = self._ready(), cluster.watch.image.topic(name)
         if len(cluster.node_ids) == 3 or not running or topic is None:
             return None
         partition = self.rng.randrange(len(topic.partitions))
         replicas = None if self.rng.random() < 0.15 else tuple(self.rng.sample(cluster.node_ids, 3))
         one = PartitionReassignment(topic_id=topic.topic_id, partition=partition, replicas=replicas)
         cluster.ask(self.rng.choice(running), ReassignPartitionsRequest(assignments=(one,)))
-        return f"{partition} to {replicas}"
+        return f"{name}-{partition} to {replicas}"
 
-    def _delete_topic(self) -> str | None:
+    def _delete_topic(self, stays: float = TOPIC_STAYS) -> str | None:
         """S17: the topic is created again under its name, while clients and nodes still use the old id."""
         running, topic = self._ready(), self.cluster.topic
-        if not running or topic is None or self.rng.random() < TOPIC_STAYS:
+        if not running or topic is None or self.rng.random() < stays:
             return None
         self.cluster.ask(self.rng.choice(running), DeleteTopicRequest(topic_id=topic.topic_id))
         return str(topic.topic_id)

@@ -127,6 +127,15 @@ class Network:
             if not any(end.is_closing() for end in connection.ends)
         }
 
+    def client_ends(self, client: int, server: int) -> list[Transport]:
+        """The client's ends of the open connections from one machine to another, oldest first."""
+        return [
+            one.client
+            for one in sorted(self._connections, key=lambda one: one.number)
+            if (client, server) == (one.client.os_process.address, one.server.os_process.address)
+            and not one.client.is_closing()
+        ]
+
     def unsent_bytes(self) -> dict[OsProcess, int]:
         """The bytes in the write buffers of each server process, including TLS."""
         unsent: Counter[OsProcess] = Counter()

@@ -5,7 +5,7 @@ from itertools import pairwise
 from logstore.partition_log import PartitionLog
 from metadata.image import Partition
 from tests.broker.replication.model_checkers import Checkers
-from tests.simulation.shadow import NOT_KNOWN, Shadow
+from tests.simulation.shadow import BROKERS_VALUE_MAX, NOT_KNOWN, Shadow
 from tests.simulation.virtual_loop import OsProcess
 
 NOT_NOTICED = 1 << 62
@@ -13,7 +13,7 @@ NOT_NOTICED = 1 << 62
 
 
 class PartitionCheckers(Checkers):
-    def __init__(self, node_ids: tuple[int, ...], min_in_sync_replicas: int) -> None:
+    def __init__(self, node_ids: tuple[int, ...], min_in_sync_replicas: int, sent_by_name: set[int]) -> None:
         self.shadows = {node_id: Shadow() for node_id in node_ids}
         self.min_in_sync_replicas = min_in_sync_replicas
         self.sent: set[int] = set()
@@ -22,6 +22,7 @@ class PartitionCheckers(Checkers):
         """Values whose send was refused with nothing written."""
         self.deleted_to = 0
         """The highest offset before which records were deleted."""
+        self._sent_by_name = sent_by_name
         self._rotten: dict[int, range] = {}
         self._leading_processes: dict[int, OsProcess] = {}
         self._epoch_starts: dict[int, int] = {}
@@ -41,7 +42,9 @@ class PartitionCheckers(Checkers):
         shadow = self.shadows[node_id]
         for offset in range(first_offset, shadow.log_end_offset):
             value = shadow.record(offset)[1]
-            self._require("S17", value in self.sent or value == NOT_KNOWN[1], f"node {node_id} has {value} at", offset)
+            is_of_a_client = value > BROKERS_VALUE_MAX and value != NOT_KNOWN[1]
+            holds = value in self.sent or value in self._sent_by_name or not is_of_a_client
+            self._require("S17", holds, f"node {node_id} has {value} at", offset)
 
     def opened(self, node_id: int, log: PartitionLog, *, is_readable: bool, may_have_holes: bool) -> None:
         """A new process has all durable records (S3), lost none at the start of the log (S1), and reports no torn tail
@@ -151,6 +154,8 @@ class PartitionCheckers(Checkers):
             return
         where: dict[int, int] = {}
         for offset, (_, value) in enumerate(self.committed):
+            if value <= BROKERS_VALUE_MAX:
+                continue
             self._require("S13", value not in where, f"{value} lies at {offset} and at", where.get(value))
             self._require("S15", value not in self.failed, f"the send of {value} failed, it lies at", offset)
             where[value] = offset

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -28,6 +29,15 @@ FETCH_WAIT_MS: Final = 200
 READY_POLL_S: Final = 0.01
 IN_FLIGHT_BYTES_MAX: Final = 256 * 1024
 """`queued.max.request.bytes`, small enough for a few slow clients to reach it."""
+SHORT_TIMES: Final = (
+    f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}",
+    "broker.heartbeat.interval.ms=250",
+    f"replica.lag.time.max.ms={LAG_TIME_MAX_MS}",
+    f"replica.fetch.wait.max.ms={FETCH_WAIT_MS}",
+    "log.flush.offset.checkpoint.interval.ms=1000",
+    "leader.imbalance.check.interval.seconds=5",
+    "log.retention.check.interval.ms=1000",
+)
 
 
 def port_of(node_id: int) -> int:
@@ -39,22 +49,17 @@ def tls_port_of(node_id: int) -> int:
     return 9_500 + node_id
 
 
-def config_of(node_id: int, voters: tuple[int, ...]) -> NodeConfig:
+@cache
+def config_of(node_id: int, voters: tuple[int, ...], of_the_run: tuple[str, ...]) -> NodeConfig:
     settings = [
         f"node.id={node_id}",
         f"node.directory={DISK}",
         "controller.quorum.voters=" + ",".join(f"{voter}@127.0.0.1:{19_000 + voter}" for voter in voters),
-        f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}",
         f"peer.listeners=127.0.0.1:{19_000 + node_id}",
-        "broker.heartbeat.interval.ms=250",
-        f"replica.lag.time.max.ms={LAG_TIME_MAX_MS}",
-        f"replica.fetch.wait.max.ms={FETCH_WAIT_MS}",
-        "log.flush.offset.checkpoint.interval.ms=1000",
-        "leader.imbalance.check.interval.seconds=5",
         "log.segment.bytes=16384",
-        "log.retention.check.interval.ms=1000",
         "min.insync.replicas=2",
         "default.replication.factor=3",
+        *of_the_run,
     ]
     config, _ = load_config(None, {}, settings)
     return replace(config, log_directories=(Path(DISK),))
@@ -77,7 +82,7 @@ class SimulatedProcess:
         cluster, node_id = self._cluster, self.machine.address
         ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]))
         identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
-        self.node = node = Node(config_of(node_id, cluster.voters), identity, None, ports)
+        self.node = node = Node(config_of(node_id, cluster.voters, cluster.settings), identity, None, ports)
         settings = KafkaSettings(in_flight_bytes_max=IN_FLIGHT_BYTES_MAX)
         self.kafka = context = KafkaContext(node, settings, chance=cluster.rng)
         at = Listener("PLAINTEXT", "127.0.0.1", port_of(node_id))

@@ -16,14 +16,10 @@ from typing import Any
 import structlog
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.clock_faults import OnlyClocks
 from tests.simulation.cluster import SimulatedCluster, simulated_cluster
-from tests.simulation.course import Course
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.kinds import KINDS, REPLICATION
 from tests.simulation.virtual_loop import CURRENT_PROCESS
 
-SIZES = ((3, 3), (4, 3), (3, 3), (4, 3), (5, 3), (5, 5))
-"""Numbers of nodes and of voters."""
 EVENTS_KEPT = 3_000
 
 
@@ -49,12 +45,14 @@ class RunResult:
     """The figures of a run, and what it found."""
 
     seed: int
-    only_clocks: bool = False
+    kind: str
     events: int = 0
     acknowledged: int = 0
     elections: int = 0
     outcomes: Counter[str] = field(default_factory=Counter)
     faults: Counter[str] = field(default_factory=Counter)
+    transactions: Counter[str] = field(default_factory=Counter)
+    standstills_s: dict[str, float] = field(default_factory=dict)
     healed_s: float = 0.0
     trace: str = ""
     found: Finding | None = None
@@ -112,21 +110,23 @@ def uncollected() -> Iterator[None]:
 
 
 @uncollected()
-def run(seed: int, *, without: frozenset[str] = frozenset(), only_clocks: bool = False) -> RunResult:
-    """Run one seed; `RunResult.found` has a violation. `only_clocks`: only wall clocks are wrong."""
-    ran = RunResult(seed, only_clocks)
-    nodes_count, voters_count = SIZES[seed % len(SIZES)]
+def run(seed: int, *, without: frozenset[str] = frozenset(), kind: str = REPLICATION) -> RunResult:
+    """Run one seed of one of `KINDS`; `RunResult.found` has a violation."""
+    ran, parts = RunResult(seed, kind), KINDS[kind]
+    nodes_count, voters_count = parts.sizes[seed % len(parts.sizes)]
     with simulated_cluster(seed, nodes_count=nodes_count, voters_count=voters_count) as cluster:
-        nemesis = (OnlyClocks if only_clocks else Nemesis)(cluster, without=without)
+        nemesis = parts.nemesis(cluster, without=without)
         events = EventLog(cluster)
-        course = Course(cluster, nemesis)
+        course = parts.course(cluster, nemesis)
         with events.installed():
             try:
                 cluster.loop.run_until_complete(course.run())
             except (ViolationError, Exception) as found:  # noqa: BLE001 - whatever ends a run is what it found
                 ran.found = Finding.of(found)
         ran.events = cluster.loop.callbacks_run
-        ran.outcomes = sum((producer.outcomes for producer in course.producers), Counter[str]())
+        ran.outcomes = course.outcomes()
+        ran.transactions = course.transactions
+        ran.standstills_s = course.standstills_s
         ran.acknowledged = ran.outcomes["ok"]
         ran.elections = cluster.watch.elections
         ran.healed_s = course.healed_s

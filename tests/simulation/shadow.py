@@ -4,6 +4,7 @@ When a process opens a log, its files are read once, so the checks see what a cr
 """
 
 import contextlib
+import zlib
 from functools import lru_cache
 from typing import Any, Final
 
@@ -16,12 +17,17 @@ from wire.record_batch import RecordBatch, iterate_batches, read_header
 OFFSETS_MAX: Final = 1 << 20
 NOT_KNOWN: Final[Record] = (-1, -1)
 """A record hidden by damage."""
+BROKERS_VALUE_MAX: Final = -2
+"""Markers and the records of coordinators have a digest of their batch as their value, at most this."""
 
 
 @lru_cache(maxsize=4096)
 def _values(batch: bytes) -> tuple[int, ...]:
     (one,) = iterate_batches(batch)
-    return tuple(int(record.value or b"-1") for record in one.records())
+    records = one.records()
+    if records[0].key is not None:  # clients send no keys
+        return (BROKERS_VALUE_MAX - zlib.crc32(batch),) * one.record_count
+    return tuple(int(record.value or b"-1") for record in records)
 
 
 def values_of(batch: RecordBatch) -> tuple[int, ...]:

@@ -15,7 +15,9 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.campaign import command, median_run, shrink
-from tests.simulation.mutants import MUTANTS, Mutant, hunt
+from tests.simulation.hunt import MUTANTS, hunt
+from tests.simulation.kinds import CLOCKS
+from tests.simulation.mutant import Mutant
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
 
@@ -71,7 +73,7 @@ def test_no_promise_is_broken_in_many_more_runs(first: int, record_property: Rec
 
 @pytest.mark.parametrize("seed", range(CLOCK_SEEDS))
 def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None:
-    ran = run(seed, only_clocks=True)
+    ran = run(seed, kind=CLOCKS)
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"
     assert ran.faults["clock"] >= 10
     assert ran.acknowledged >= 1_000

@@ -40,6 +40,8 @@ class Watch:
         self.elections = 0
         self.topics_made = 0
         """Topics created with the name `TOPIC`."""
+        self.sent_by_name: set[int] = set()
+        """Values in requests without a topic id: they may reach any topic that has the name."""
         self.only_clocks_jump = False
         self.unreadable: set[int] = set()
         """Nodes with a failed or scheduled read error of the disk."""
@@ -57,7 +59,9 @@ class Watch:
     def of(self, key: Key) -> PartitionCheckers:
         checkers = self.partitions.get(key)
         if checkers is None:
-            checkers = self.partitions[key] = PartitionCheckers(self._node_ids, self._min_in_sync_replicas)
+            checkers = self.partitions[key] = PartitionCheckers(
+                self._node_ids, self._min_in_sync_replicas, self.sent_by_name
+            )
         return checkers
 
     def check(self, check: Callable[..., None], *of: Any, **by: Any) -> None:
@@ -86,7 +90,7 @@ class Watch:
         epochs = {broker.broker_id: broker.epoch for broker in applied.image.brokers.values()}
         for topic_id, topic in applied.image.topics.items():
             known = before.topics.get(topic_id)
-            if known is topic or topic.name.startswith("__"):
+            if known is topic:
                 continue
             self.topics_made += known is None and topic.name == TOPIC
             for index_of, state in enumerate(topic.partitions):
@@ -115,15 +119,14 @@ class Watch:
     # ---- processes
 
     def opened(self, log: PartitionLog) -> None:
-        if not log.topic_name.startswith("__"):
-            node_id = current_process().address
-            self.check(
-                self.of(log.key).opened,
-                node_id,
-                log,
-                is_readable=node_id not in self.unreadable,
-                may_have_holes=node_id in self.failing_syncs,
-            )
+        node_id = current_process().address
+        self.check(
+            self.of(log.key).opened,
+            node_id,
+            log,
+            is_readable=node_id not in self.unreadable,
+            may_have_holes=node_id in self.failing_syncs,
+        )
 
     def left(self, node_id: int, *, keeps_unsynced: bool) -> None:
         """Handle the end of a process by a kill or a power cut."""
@@ -155,6 +158,8 @@ class Watch:
         with contextlib.ExitStack() as stack:
             for owner, name, wrapper in (
                 (PartitionLog, "append", self._append),
+                (PartitionLog, "append_marker", self._append),
+                (PartitionLog, "write", self._write),
                 (PartitionLog, "append_replicated", self._append_replicated),
                 (PartitionLog, "truncate_to", self._truncate_to),
                 (PartitionLog, "truncate_fully_and_start_at", self._start_at),
@@ -180,15 +185,22 @@ class Watch:
         shadow = checkers.shadows[current_process().address]
         return (checkers, shadow) if shadow.log is log else None
 
+    def _write(self, real: Any) -> Any:
+        def write(log: PartitionLog, buffer: Any, *args: Any) -> None:
+            real(log, buffer, *args)
+            if (known := self._shadow(log)) is not None:
+                known[1].add(buffer)
+
+        return write
+
     def _append(self, real: Any) -> Any:
-        def append(log: PartitionLog, buffer: Any, *args: Any, **kwargs: Any) -> AppendResult:
+        def append(log: PartitionLog, *args: Any, **kwargs: Any) -> AppendResult:
             self._clocks_ms[current_process().address] = max(
                 self._clocks_ms[current_process().address], kwargs["now_ms"]
             )
             end_offset = log.log_end_offset
-            appended: AppendResult = real(log, buffer, *args, **kwargs)
+            appended: AppendResult = real(log, *args, **kwargs)
             if (known := self._shadow(log)) is not None and log.log_end_offset > end_offset:
-                known[1].add(buffer)
                 self.check(known[0].appended, current_process().address, end_offset)
                 self.check(known[0].led_append, current_process(), end_offset)
                 self.check(self._is_of_a_known_topic, log)
@@ -204,7 +216,6 @@ class Watch:
             )
             appended: AppendResult | None = real(log, buffer, **kwargs)
             if (known := self._shadow(log)) is not None and appended is not None:
-                known[1].add(memoryview(buffer)[: appended.size_bytes])
                 self.check(known[0].appended, current_process().address, end_offset)
             return appended
 

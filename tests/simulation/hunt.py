@@ -1,0 +1,57 @@
+"""The search for a seed that finds a mutant."""
+
+import time
+from dataclasses import dataclass
+
+from tests.simulation import mutants
+from tests.simulation.mutant import Mutant
+from tests.simulation.run import Finding, run
+from tests.simulation.transactions import mutants as transaction_mutants
+
+MUTANTS = [*mutants.MUTANTS, *transaction_mutants.MUTANTS]
+
+
+@dataclass(frozen=True, slots=True)
+class Hunt:
+    """The result of searching for a mutant; `found` is the first violation."""
+
+    mutant: Mutant
+    seeds_run: int
+    elapsed_s: float
+    seed: int | None
+    found: Finding | None
+
+    @property
+    def is_killed(self) -> bool:
+        return self.found is not None and self.found.name in self.mutant.killed_by
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the checkers found nothing, or another violation than expected."""
+        return not self.is_killed and (self.found is not None or not self.mutant.is_masked)
+
+    @property
+    def found_by(self) -> str:
+        """The name of the violation, for the report."""
+        if self.found is None:
+            return ""
+        return self.found.name if self.is_killed else f"something else: {self.found.name}"
+
+    def __str__(self) -> str:
+        name, seeds = f"{self.mutant.name:42}", f"{self.seeds_run:3} seeds, {self.elapsed_s:6.1f} s"
+        if self.found is None:
+            return f"{name} SURVIVED {seeds}" + (", masked by other guards" if self.mutant.is_masked else "")
+        if self.is_killed:
+            return f"{name} killed by {self.found.name:16} after {seeds}"
+        return f"{name} UNEXPECTED FINDING: seed {self.seed}, {self.found} (after {seeds})"
+
+
+def hunt(mutant: Mutant, first_seed: int = 0) -> Hunt:
+    """Run seeds until one finds something, or the budget is spent."""
+    started_s = time.perf_counter()
+    for seed in range(first_seed, first_seed + mutant.seeds):
+        with mutant.breaks():
+            ran = run(seed, kind=mutant.kind)
+        if ran.found is not None:
+            return Hunt(mutant, seed - first_seed + 1, time.perf_counter() - started_s, seed, ran.found)
+    return Hunt(mutant, mutant.seeds, time.perf_counter() - started_s, None, None)

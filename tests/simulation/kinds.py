@@ -1,0 +1,32 @@
+"""The kinds of runs: which clients work, what fails, and the sizes of the cluster."""
+
+from typing import Final, NamedTuple
+
+from tests.simulation.clock_faults import OnlyClocks
+from tests.simulation.course import Course, ReplicationCourse
+from tests.simulation.nemesis import Nemesis
+from tests.simulation.transactions.course import MixedFaultsCourse
+from tests.simulation.transactions.faults import TransactionNemesis
+from tests.simulation.transactions.one_failure import OneFailure, OneFailureCourse
+from tests.simulation.transactions.scenarios import SCENARIOS
+
+REPLICATION: Final = "replication"
+CLOCKS: Final = "clocks"
+TRANSACTIONS: Final = "transactions"
+ONE_FAILURE: Final = "one-failure"
+
+
+class Kind(NamedTuple):
+    course: type[Course]
+    nemesis: type[Nemesis]
+    sizes: tuple[tuple[int, int], ...] = ((3, 3), (4, 3), (3, 3), (4, 3), (5, 3), (5, 5))
+    """Numbers of nodes and of voters."""
+
+
+KINDS: Final = {
+    REPLICATION: Kind(ReplicationCourse, Nemesis),
+    CLOCKS: Kind(ReplicationCourse, OnlyClocks),
+    TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
+    ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),
+    **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
+}

@@ -1,0 +1,154 @@
+"""Orders of events that random faults seldom reach, or after which other guards hide a bug; the usual checkers judge.
+
+Each has one producer of the old way, whose epoch does not tell its transactions apart.
+"""
+
+from abc import abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from broker.calls.connection import CallConnection
+from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.nemesis import Nemesis
+from tests.simulation.transactions.course import TransactionCourse
+from tests.simulation.transactions.faults import calling_end, hold
+from tests.simulation.transactions.history import Attempt
+from tests.simulation.transactions.topics import coordinator_of, data_partitions, leader_of
+from tests.simulation.transport import Transport
+from wire.errors import RefusedError
+
+NAME: Final = "id"
+READ_S: Final = 0.5
+"""Within this time readers get what is stable."""
+
+
+class Scenario(TransactionCourse):
+    """Begins after a first transaction, which has connected the brokers."""
+
+    timeout_ms = 6_000
+
+    def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
+        super().__init__(cluster, nemesis)
+        cluster.partitions_count = len(cluster.node_ids)  # each node leads one
+        self._client = self._producer(NAME, raises_epochs=False)
+
+    async def _work(self) -> None:
+        cluster = self._cluster
+        await self._do(self._client, self._client.init())
+        await self._end(await self._open(), commits=True)
+        self._coordinator = coordinator_of(cluster, NAME)
+        led = {leader_of(cluster, one.topic, one.partition): one for one in data_partitions(cluster)}
+        self._leader = min(led.keys() - {self._coordinator})
+        self._partition = led[self._leader]
+        await self._play()
+        await self._heal_replicas()
+
+    @abstractmethod
+    async def _play(self) -> None:
+        """`_leader` leads `_partition`, and is not the coordinator."""
+
+    async def _open(self) -> Attempt:
+        return await self._do(self._client, self._fill(self._client))
+
+    async def _end(self, attempt: Attempt, *, commits: bool) -> None:
+        await self._do(self._client, self._client.end(attempt, commits=commits))
+
+    async def _try_to_write(self, attempt: Attempt) -> None:
+        with suppress(RefusedError):
+            await self._client.write(attempt, self._partition)
+
+    def _calling_end(self, caller: int, callee: int) -> Transport:
+        end = calling_end(self._cluster, caller, callee)
+        assert end is not None
+        return end
+
+    async def _deliver_marker_late(self, disturb: Callable[[Transport], None]) -> None:
+        """Hold a commit marker until `disturb` has caused a second one and the next transaction is open."""
+        first, end = await self._open(), self._calling_end(self._coordinator, self._leader)
+        release = hold(self._cluster, end.peer)
+        await self._end(first, commits=True)
+        disturb(end)
+        second = await self._open()
+        release()
+        await self._cluster.run_for(READ_S)
+        await self._end(second, commits=False)
+
+
+class OvertakenMarker(Scenario):
+    """The coordinator repeats a marker over a new connection, and the first one arrives later."""
+
+    async def _play(self) -> None:
+        await self._deliver_marker_late(lambda end: end.break_off(ConnectionResetError("reset on the way")))
+
+
+class StaleCoordinator(Scenario):
+    """A coordinator is paused and replaced, and its marker arrives later."""
+
+    async def _play(self) -> None:
+        await self._deliver_marker_late(lambda end: end.os_process.stop())
+
+
+class LateVerification(Scenario):
+    """The abort marker passes the coordinator's word that a batch belongs to the transaction."""
+
+    async def _play(self) -> None:
+        attempt = self._client.begin()
+        await self._do(self._client, self._client.add([self._partition]))
+        release = hold(self._cluster, self._calling_end(self._leader, self._coordinator))
+        self._client.run(self._try_to_write(attempt), "late batch")
+        await self._cluster.run_for(0.1)
+        await self._end(attempt, commits=False)
+        release()
+        await self._cluster.run_for(READ_S)
+
+
+class LostDecision(Scenario):
+    """The coordinator loses power with a commit that no follower has; the transaction then times out."""
+
+    async def _play(self) -> None:
+        cluster, attempt = self._cluster, await self._open()
+        ends = [end for node_id in cluster.node_ids for end in cluster.network.client_ends(node_id, self._coordinator)]
+        fetching = [end for end in ends if not isinstance(end.get_protocol(), CallConnection)]
+        for end in fetching:
+            hold(cluster, end)
+        self._client.run(self._client.end(attempt, commits=True), "commit")
+        await cluster.run_for(0.1)
+        self._client.die()
+        cluster.cut_power(self._coordinator)
+        for end in fetching:
+            end.connection.break_off()
+        await cluster.until(lambda: coordinator_of(cluster, NAME) != self._coordinator, "a new coordinator", 10)
+
+
+class SilentProducer(Scenario):
+    """A transaction is open for longer than partitions remember a silent producer."""
+
+    def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
+        super().__init__(cluster, nemesis)
+        cluster.settings += ("producer.id.expiration.ms=1000",)
+
+    async def _play(self) -> None:
+        attempt = await self._open()
+        await self._cluster.run_for(4)
+        await self._end(attempt, commits=False)
+
+
+class IdleZombie(Scenario):
+    """A successor starts between two transactions, so no marker tells the partitions of it; the predecessor goes on."""
+
+    async def _play(self) -> None:
+        successor = self._producer(NAME, raises_epochs=False)
+        await self._do(successor, successor.init())
+        await self._do(successor, successor.add([self._partition]))
+        await self._do(self._client, self._try_to_write(self._client.begin()))
+
+
+SCENARIOS: Final[dict[str, type[Scenario]]] = {
+    "overtaken-marker": OvertakenMarker,
+    "stale-coordinator": StaleCoordinator,
+    "late-verification": LateVerification,
+    "lost-decision": LostDecision,
+    "silent-producer": SilentProducer,
+    "idle-zombie": IdleZombie,
+}
