@@ -2,6 +2,8 @@
 
 A call ends with its answer, with RefusedError (it had no effect) or with OutcomeUnknownError (S15). Calls to a broker
 end at once when the controller fences it, so that callers turn to its successor without waiting for a timeout.
+The controller fences no broker for a cut link between two others. So after a failed attempt to connect, calls go
+through a third broker until an attempt succeeds (T3).
 """
 
 import asyncio
@@ -12,7 +14,7 @@ from typing import Any, Final
 
 from broker.calls.connection import CallConnection
 from broker.calls.incoming import IncomingCalls
-from broker.calls.messages import CALLS_MECHANISM, Answer, BrokerCall, Reply, Request, answer_decoder, raw
+from broker.calls.messages import CALLS_MECHANISM, Answer, BrokerCall, Relay, Reply, Request, answer_decoder, raw
 from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
 from broker.replication.fetchers import replication_endpoint
@@ -24,6 +26,8 @@ from wire.frames import ReceiveBuffers
 
 TIMEOUT_S: Final = 8.0
 """Handlers that wait for replicas give up after five seconds."""
+RELAY_S: Final = 1.0
+"""Added to the timeout of a relayed call, so that a silent callee does not end the connection to the third broker."""
 
 
 class BrokerCalls:
@@ -37,31 +41,61 @@ class BrokerCalls:
         self._buffers = ReceiveBuffers(0)
         self._numbers = itertools.count()
         self._links: dict[int, _Link] = {}
+        self._unreachable: set[int] = set()
         self.incoming = IncomingCalls(self._buffers, context.on_bug)
+        self.incoming.serve(Relay, self._relay)
 
     async def call(self, broker_id: int, call: BrokerCall[Answer], *, timeout_s: float = TIMEOUT_S) -> Answer:
         """Return the broker's answer, or raise its error; NETWORK_EXCEPTION if it can't be reached or is silent.
 
         The handler must answer well within `timeout_s`: after that time the connection counts as broken.
         """
-        answer: Answer
         if broker_id == self._broker_id:
-            answer = await self.incoming.handle(call)
+            answer: Answer = await self.incoming.handle(call)
             return answer
+        if (third_id := self._detour_to(broker_id)) is None:
+            return await self._call_directly(broker_id, call, timeout_s)
+        relay = Relay(broker_id, self._request(call), timeout_s)
+        self._link_to(broker_id)  # tries to connect meanwhile
+        return _answer_in(await self._call_directly(third_id, relay, timeout_s + RELAY_S), call)
+
+    async def _call_directly(self, broker_id: int, call: BrokerCall[Answer], timeout_s: float) -> Answer:
+        request = self._request(call)
+        return _answer_in(await self._link_to(broker_id).ask(request, timeout_s), call)
+
+    async def _relay(self, relay: Relay) -> Reply:
+        if relay.broker_id == self._broker_id:
+            return await self.incoming.reply_to(relay.request)
+        return await self._call_directly(relay.broker_id, relay, relay.timeout_s)
+
+    def _detour_to(self, broker_id: int) -> int | None:
+        """The broker that passes calls on to one that is in service and unreachable; None for the direct way."""
+        if broker_id not in self._unreachable:
+            return None
+        serving = {broker.broker_id for broker in self._image().brokers.values() if broker.in_service}
+        return min(serving - self._unreachable - {self._broker_id}, default=None) if broker_id in serving else None
+
+    def _request(self, call: BrokerCall[Any]) -> Request:
         if (epoch := self._broker_epoch()) is None:
             raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is starting: try again soon")
+        return Request(self._broker_id, epoch, next(self._numbers), type(call).__name__, raw(call))
+
+    def _link_to(self, broker_id: int) -> "_Link":
         link = self._links.get(broker_id)
         if link is None or link.is_closed:
             link = self._links[broker_id] = _Link(broker_id, self._connect, self._buffers)
-        request = Request(self._broker_id, epoch, next(self._numbers), type(call).__name__, raw(call))
-        reply = await link.ask(request, timeout_s)
-        if (failure := reply.failure) is not None:
-            kind = OutcomeUnknownError if failure.is_outcome_unknown else RefusedError
-            raise kind(ErrorCode(failure.code), failure.message)
-        answer = answer_decoder(type(call)).decode(reply.answer)
-        return answer
+        return link
 
     async def _connect(self, broker_id: int) -> asyncio.Transport:
+        try:
+            transport = await self._log_in(broker_id)
+        except OSError:
+            self._unreachable.add(broker_id)
+            raise
+        self._unreachable.discard(broker_id)
+        return transport
+
+    async def _log_in(self, broker_id: int) -> asyncio.Transport:
         image = self._image()
         broker = image.brokers.get(broker_id)
         if broker is None or (endpoint := replication_endpoint(broker)) is None:
@@ -77,6 +111,7 @@ class BrokerCalls:
             raise
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
+        self._unreachable -= delta.changed_brokers
         for broker_id in sorted(delta.changed_brokers & self._links.keys()):
             broker = image.brokers.get(broker_id)
             if broker is None or broker.fenced:
@@ -87,6 +122,14 @@ class BrokerCalls:
         for link in self._links.values():
             link.close("this node stops")
         await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
+
+
+def _answer_in(reply: Reply, call: BrokerCall[Answer]) -> Answer:
+    if (failure := reply.failure) is not None:
+        kind = OutcomeUnknownError if failure.is_outcome_unknown else RefusedError
+        raise kind(ErrorCode(failure.code), failure.message)
+    answer: Answer = answer_decoder(type(call)).decode(reply.answer)
+    return answer
 
 
 class _Link:

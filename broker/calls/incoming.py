@@ -1,7 +1,7 @@
 """Answers the calls of other brokers, each in a task of its own, so that one that waits delays no other.
 
 Invariant: the calls of a broker begin in the order in which it sent them, or never. A call that arrives late over an
-earlier connection is dropped: a marker that was sent twice must not end the producer's next transaction (T1).
+earlier connection is refused: a marker that was sent twice must not end the producer's next transaction (T1).
 """
 
 import asyncio
@@ -44,10 +44,6 @@ class IncomingCalls:
         self._connections[connection] = None
 
     def _on_request(self, connection: CallConnection[Request], request: Request) -> None:
-        if self._is_overtaken(request):
-            connection.close()
-            return
-        self._latest[request.broker_id] = request.broker_epoch, request.number
         task = asyncio.get_running_loop().create_task(self._answer(connection, request), name=request.name)
         self._tasks[task] = None
         task.add_done_callback(self._on_answered)
@@ -56,13 +52,23 @@ class IncomingCalls:
         return (request.broker_epoch, request.number) < self._latest.get(request.broker_id, (-1, -1))
 
     async def _answer(self, connection: CallConnection[Request], request: Request) -> None:
+        connection.send(await self.reply_to(request))
+
+    async def reply_to(self, request: Request) -> Reply:
+        """Carry out a request, whichever way it came."""
         try:
+            self._admit(request)
             answer = await self.handle(self._decode(request))
         except (RefusedError, OutcomeUnknownError) as error:
             failure = Failure(error.code, error.message, isinstance(error, OutcomeUnknownError))
-            connection.send(Reply(request.number, raw(None), failure))
-        else:
-            connection.send(Reply(request.number, raw(answer)))
+            return Reply(request.number, raw(None), failure)
+        return Reply(request.number, raw(answer))
+
+    def _admit(self, request: Request) -> None:
+        if self._is_overtaken(request):
+            reason = f"a later call of broker {request.broker_id} has overtaken this one: try again"
+            raise RefusedError(ErrorCode.NETWORK_EXCEPTION, reason)
+        self._latest[request.broker_id] = request.broker_epoch, request.number
 
     def _decode(self, request: Request) -> Any:
         try:

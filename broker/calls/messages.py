@@ -45,6 +45,14 @@ class Reply(Struct, frozen=True, array_like=True):
     failure: Failure | None = None
 
 
+class Relay(BrokerCall[Reply], frozen=True):
+    """Pass a request on to a broker that its sender cannot reach; it keeps its place in the sender's order."""
+
+    broker_id: int
+    request: Request
+    timeout_s: float
+
+
 @cache
 def answer_decoder(call_type: Any) -> msgpack.Decoder[Any]:
     """The decoder of the answers to a subclass of `BrokerCall`."""

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from broker.calls.broker_calls import BrokerCalls
-from broker.calls.messages import CALLS_MECHANISM, BrokerCall
+from broker.calls.messages import CALLS_MECHANISM, BrokerCall, Relay
 from broker.errors import OutcomeUnknownError
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster, until
@@ -64,6 +64,34 @@ async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(clust
     for _ in range(2):
         await node.calls.call(2, Echo(b"newer"))
     earlier_connection = BrokerCalls(node.groups._context, tls=lambda: None)
-    with pytest.raises(OutcomeUnknownError, match="lost"):
+    with pytest.raises(RefusedError, match="overtaken"):
         await earlier_connection.call(2, Echo(b"late"))
     await earlier_connection.close()
+
+
+async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cut(cluster, monkeypatch):
+    nodes = cluster.running_nodes
+    await until(lambda: all(3 == sum(one.in_service for one in node.image.brokers.values()) for node in nodes))
+    calls, third = cluster.members[1].node.calls, cluster.members[3].node.calls
+    cut, relayed, log_in = {2}, [], calls._log_in
+
+    async def log_in_unless_cut(broker_id):
+        if broker_id in cut:
+            raise TimeoutError
+        return await log_in(broker_id)
+
+    async def relay(call):
+        relayed.append(call)
+        return await third._relay(call)
+
+    monkeypatch.setattr(calls, "_log_in", log_in_unless_cut)
+    third.incoming.serve(Relay, relay)
+    with pytest.raises(RefusedError, match="not reachable"):
+        await calls.call(2, Echo(b"a"))
+    assert [b"a", b"b"] == await asyncio.gather(calls.call(2, Echo(b"a")), calls.call(2, Echo(b"b")))
+    assert "overtaken" in (await third._relay(relayed[0])).failure.message
+    cut.clear()
+    with pytest.raises(RefusedError, match="as asked"):
+        await calls.call(2, Echo(b"refuse"))
+    await calls._links[2].connecting
+    assert (b"c", 3) == (await calls.call(2, Echo(b"c")), len(relayed))

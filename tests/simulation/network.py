@@ -32,6 +32,8 @@ class Network:
         self.rng = rng
         self.blocked: dict[tuple[int, int], float] = {}
         """The blocked links, and the time when each was blocked."""
+        self.refused: set[tuple[int, int]] = set()
+        """The links on which new connections are refused."""
         self.slowness = 0.0
         """The share of deliveries that take a hundred times as long."""
         self._listeners: dict[int, Listener] = {}
@@ -87,7 +89,7 @@ class Network:
         for retransmit_s in HANDSHAKES_S:
             await asyncio.sleep(self.delay_s())
             listener = self._listeners.get(port)
-            if listener is None:
+            if listener is None or (os_process.address, listener.os_process.address) in self.refused:
                 raise ConnectionRefusedError(f"no listener on port {port}")
             if self._is_open_both_ways(os_process.address, listener.os_process.address):
                 break

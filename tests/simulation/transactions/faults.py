@@ -85,11 +85,22 @@ class TransactionNemesis(Nemesis):
             "kill coordinator": lambda: self._kill_one(self._coordinator(), self.rng.choice([0.01, 1.5])),
             "pause coordinator": lambda: self._pause_one(self._coordinator(), self.rng.choice([1.3, 2.0])),
             "move coordinator": lambda: self._move(self.rng.choice([TRANSACTIONS_TOPIC, OFFSETS_TOPIC])),
+            "refuse connections": self._refuse_connections,
             "delete topic": lambda: self._delete_topic(stays=0.3),
         }
 
     def _coordinator(self) -> int:
         return leader_of(self.cluster, TRANSACTIONS_TOPIC, self.rng.randrange(COORDINATORS))
+
+    def _refuse_connections(self) -> str:
+        """A firewall rejects one broker's calls to another, so that they go through a third one at once."""
+        network, (caller, callee) = self.cluster.network, self.rng.sample(self.cluster.node_ids, 2)
+        if (end := calling_end(self.cluster, caller, callee)) is not None:
+            end.connection.break_off()
+        for_s = self.rng.choice(HELD_S)
+        network.refused.add((caller, callee))
+        self.cluster.loop.call_later(for_s, network.refused.discard, (caller, callee), context=Context())
+        return f"{caller} to {callee} for {for_s} s"
 
     def _at_point(self, point: str, node_ids: Any) -> None:
         super()._at_point(point, node_ids)
