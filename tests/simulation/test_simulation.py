@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -16,10 +17,12 @@ import pytest
 
 from tests.simulation.campaign import command, median_run, shrink
 from tests.simulation.hunt import MUTANTS, hunt
-from tests.simulation.kinds import CLOCKS
+from tests.simulation.kinds import CLOCKS, ONE_FAILURE, REPLICATION, TRANSACTIONS
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
+from tests.simulation.transactions.one_failure import FAILURES
+from tests.simulation.transactions.scenarios import SCENARIOS
 
 RecordProperty = Callable[[str, object], None]
 PROJECT = Path(__file__).resolve().parents[2]
@@ -28,16 +31,19 @@ LONG_SEEDS = 2_000
 SEEDS_AT_A_TIME = 50
 """Runs differ a lot, so a median needs many of them."""
 CLOCK_SEEDS = 3
+FAST_TRANSACTION_SEEDS = 3
+LONG_TRANSACTION_SEEDS = 500
 UNMASKED = [one for one in MUTANTS if not one.is_masked]
 QUICKLY_FOUND = (
     "acknowledged_on_local_append", "min_in_sync_ignored_at_the_watermark", "a_restarted_leader_keeps_its_epoch",
-    "timers_by_the_wall_clock", "encrypted_answers_are_not_counted",
+    "timers_by_the_wall_clock", "encrypted_answers_are_not_counted", "overtaken_call_accepted",
+    "a_successor_does_not_fence", "pending_offsets_visible",
 )  # fmt: skip
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
 
 
-def checked(seed: int) -> RunResult:
-    ran = run(seed)
+def checked(seed: int, kind: str = REPLICATION) -> RunResult:
+    ran = run(seed, kind=kind)
     if ran.found is not None:
         again = f"again: {command(ran, frozenset())}"
         sys.stdout.write("\n".join([*ran.log[-300:], ran.found.trace, again, ""]))
@@ -79,6 +85,36 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
     assert ran.acknowledged >= 1_000
 
 
+@pytest.mark.timeout(300)
+def test_transactions_are_atomic_whatever_fails() -> None:
+    all_ran = [checked(seed, TRANSACTIONS) for seed in range(FAST_TRANSACTION_SEEDS)]
+    assert sum(ran.transactions["committed"] for ran in all_ran) >= 15
+    assert sum(ran.faults.total() for ran in all_ran) >= 10
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("first", range(0, LONG_TRANSACTION_SEEDS, SEEDS_AT_A_TIME))
+def test_transactions_are_atomic_in_many_more_runs(first: int) -> None:
+    all_ran = [checked(seed, TRANSACTIONS) for seed in range(first, first + SEEDS_AT_A_TIME)]
+    drawn = sum((ran.transactions + ran.faults for ran in all_ran), Counter[str]())
+    of_clients = {"aborted", "with offsets", "dead clients", "requests of zombies", "late copies", "epoch overflows"}
+    assert of_clients | {"decides", "marks", "verifies", "held call"} <= drawn.keys()
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_transaction_is_atomic_in_a_rare_order_of_events(scenario: str) -> None:
+    checked(0, scenario)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("failure", FAILURES)
+def test_the_last_stable_offset_moves_on_within_ten_seconds_of_one_failure(failure: str) -> None:
+    for seed in range(FAILURES.index(failure), 6 * len(FAILURES), len(FAILURES)):
+        assert checked(seed, ONE_FAILURE).standstills_s[failure] <= 10
+
+
 def find(mutant: Mutant, record_property: RecordProperty) -> None:
     hunted = hunt(mutant)
     record_property(HUNTED, str(hunted))
@@ -118,19 +154,20 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
     assert sorted(broken, key=_number) == listed
 
 
-def _number(promise: str) -> tuple[bool, int]:
-    return promise[0] != "S", int(promise[1:])
+def _number(promise: str) -> tuple[int, int]:
+    return "STL".index(promise[0]), int(promise[1:])
 
 
-def test_one_seed_is_one_run_in_any_process() -> None:
+@pytest.mark.parametrize("kind", [REPLICATION, pytest.param(TRANSACTIONS, marks=pytest.mark.long)])
+def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
     """The order of sets depends on hashes, which differ between processes; no run may depend on it."""
     seed = 3
     listed = "(ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))"
-    program = f"from tests.simulation.run import run; ran = run({seed}); print({listed})"
+    program = f"from tests.simulation.run import run; ran = run({seed}, kind={kind!r}); print({listed})"
     environment = os.environ | {"PYTHONHASHSEED": "1"}
     command = [sys.executable, "-c", program]
     again = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, check=True)
-    ran = run(seed)
+    ran = run(seed, kind=kind)
     assert (
         str((ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))) == again.stdout.strip()
     )

@@ -1,6 +1,6 @@
 """Orders of events that random faults seldom reach, or after which other guards hide a bug; the usual checkers judge.
 
-Each has one producer of the old way, whose epoch does not tell its transactions apart.
+Each has one producer of the old way, whose transactions all have the same epoch.
 """
 
 from abc import abstractmethod
@@ -135,7 +135,7 @@ class SilentProducer(Scenario):
 
 
 class IdleZombie(Scenario):
-    """A successor starts between two transactions, so no marker tells the partitions of it; the predecessor goes on."""
+    """A successor starts between two transactions, so the partitions get no marker; the predecessor goes on."""
 
     async def _play(self) -> None:
         successor = self._producer(NAME, raises_epochs=False)
