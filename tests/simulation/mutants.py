@@ -47,7 +47,7 @@ def core_mutant(name: str, what: str, *killed_by: str, is_masked: bool = False) 
     def breaks() -> Iterator[None]:
         with (
             of_cores.breaks() as cores,
-            patch("broker.replication.replica.PartitionLeader", cores.leader),
+            patch("broker.replication.replica_role.PartitionLeader", cores.leader),
             patch("broker.replication.fetchers.PartitionFollower", cores.follower),
         ):
             yield
@@ -350,7 +350,7 @@ def encrypted_answers_are_not_counted() -> Iterator[None]:
 @mutant("a leader without contact to the controller accepts writes", "L1")
 def a_leader_that_is_cut_off_goes_on() -> Iterator[None]:
     with (
-        patch("broker.replication.replica.is_cut_off", lambda *_: False),
+        patch("broker.replication.replica_role.is_cut_off", lambda *_: False),
         patch("broker.replication.write_admission.is_cut_off", lambda *_: False),
     ):
         yield
