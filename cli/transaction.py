@@ -58,7 +58,7 @@ _COLUMNS: Final = (
 )
 _HANGING_COLUMNS: Final = (
     Column("CAUSE", "cause"),
-    Column("PARTITION", name_of),
+    Column("OPEN-IN", lambda row: None if row["first_offset"] is None else name_of(row)),
     Column("PRODUCER-ID", "producer_id"),
     Column("FIRST-OFFSET", "first_offset", spare=1),
     Column("TRANSACTIONAL-ID", "transactional_id"),

@@ -42,7 +42,9 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
         )
     for first in troubles.hanging_transactions:
         subject = "a transaction hangs" if first.count == 1 else f"{first.count} transactions hang; the first"
-        yield f"{subject}: {hanging_advice(first.cause, f'{first.topic}-{first.partition}', first.producer_id)}"
+        advice = hanging_advice(first.cause, f"{first.topic}-{first.partition}", first.producer_id)
+        needs_list = first.count > 1 or first.cause == HangingCause.UNFINISHED
+        yield f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}"
 
 
 def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
@@ -56,7 +58,7 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
         case HangingCause.OVERDUE:
             return f"it has timed out, but {partition} takes no writes: start its brokers, or mend their disks"
         case HangingCause.UNFINISHED:
-            return "it is decided, but a partition takes no writes: `kraft transaction list --hanging`, then `describe`"
+            return "it is decided, but a partition takes no writes: `kraft transaction describe ID` shows which"
     return "see `kraft transaction list --hanging`"
 
 

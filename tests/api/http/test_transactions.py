@@ -181,6 +181,24 @@ async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, tran
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 
 
+async def test_a_node_checks_by_itself_from_the_first_transaction_on(api, monkeypatch):
+    monkeypatch.setattr(hanging, "CHECK_INTERVAL_S", 0.01)
+    transactions = await Transactions(api.cluster).start()
+    await transactions.write(UNKNOWN_PRODUCER, "t")
+    await until(lambda: "a transaction hangs" in str(transactions.node.health().reasons))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size", [3])
+async def test_a_coordinator_goes_on_where_its_partition_is_moved(api, transactions, kraft):
+    name = name_at(transactions, 3)
+    producer = await transactions.begin(name, "t")
+    await kraft("partition", "move", "__transaction_state", "--to", "2", "-y")
+    await transactions.commit(name, producer)
+    assert 2 == transactions.node.transactions.coordinator_of(name).broker_id
+    assert 2 == transactions.replica("t").last_stable_offset
+
+
 async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
     found = await transactions.node.calls.call(1, directory.FindUnfinished({0: 99, 1: 0}, frozenset({1})))
     assert [0] == list(found.unanswered)
