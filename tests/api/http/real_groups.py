@@ -48,7 +48,6 @@ class GroupApi(Api):
 async def group_cluster(folder: Path, *, size: int = 3, replicas: int | None = None, settings: Iterable[str] = ()):
     """A cluster and its `GroupApi`; `replicas` of the offsets topic, by default on every node."""
     settings = [
-        "transaction.state.log.num.partitions=3",
         *settings, "offsets.topic.num.partitions=6", f"offsets.topic.replication.factor={replicas or size}",
         "group.min.session.timeout.ms=1000", "transaction.state.log.num.partitions=3",
     ]  # fmt: skip
