@@ -113,7 +113,7 @@ async def test_one_finds_records(tab, cluster, orders):
 async def test_the_page_says_which_partition_is_missing(tab, cluster, orders):
     async def without_a_leader(route):
         answer = await (await route.fetch()).json()
-        answer["data"][1]["high_watermark"] = None
+        answer["data"][1] |= {"high_watermark": None, "last_stable_offset": None}
         await route.fulfill(json=answer)
 
     await tab.route("**/orders/partitions", without_a_leader)

@@ -28,6 +28,8 @@ _numbers = itertools.count()
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def api(tmp_path_factory):
     async with transaction_cluster(tmp_path_factory.mktemp("atomic")) as made:
+        await made.cluster.running_nodes[0].groups.make_topic()
+        await until(lambda: all(node.groups.has_topic for node in made.cluster.running_nodes))
         yield made
 
 
@@ -57,7 +59,8 @@ def after(monkeypatch):
 
     async def call(self, broker_id, asked, **options):
         answer = await send(self, broker_id, asked, **options)
-        if (then := planned.pop(type(asked).__name__, None)) is not None:
+        is_of_a_request = asyncio.current_task().get_name() != "abort atomic batch"
+        if is_of_a_request and (then := planned.pop(type(asked).__name__, None)) is not None:
             await then(asked)
         return answer
 

@@ -241,10 +241,10 @@ async def test_latest_counts_from_the_subscription_not_from_the_first_poll(api):
 async def test_a_partition_whose_leader_does_not_answer_keeps_no_other_from_being_read(api, monkeypatch):
     ask = consumer_instance.offsets_at_leader
 
-    async def one_is_away(context, topic, partition, *arguments):
+    async def one_is_away(context, topic, partition, **options):
         if partition == 1:
             raise ApiError(503, RETRIABLE, "no leader")
-        return await ask(context, topic, partition, *arguments)
+        return await ask(context, topic, partition, **options)
 
     monkeypatch.setattr(consumer_instance, "offsets_at_leader", one_is_away)
     await api.produce("t", 0, "a")

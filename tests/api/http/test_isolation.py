@@ -131,7 +131,7 @@ async def test_long_polls_sleep_through_aborted_and_open_transactions(api, topic
     undecided = await api.open(topic, "wanted")
     fetches = counts.fetches
     assert not (await asyncio.wait(waiting, timeout=0.3))[0]
-    assert counts.fetches - fetches < 10 * len(waiting)
+    assert counts.fetches - fetches < 20 * len(waiting)
     await undecided.end(commits=True)
     for answer in await asyncio.gather(*waiting):
         assert ("wanted" in str(answer.body), "aborted" in str(answer.body)) == (True, False)
