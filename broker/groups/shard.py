@@ -8,14 +8,18 @@ from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
 from broker.coordination.shard import LOAD_RECORDS, LogEvents, Shard, ShardContext
 from broker.groups.coordinator import GroupCoordinator
+from broker.groups.offsets import TopicPartition
 from broker.groups.pending_records import PendingRecords
-from broker.groups.records import OffsetRecord, read_record
+from broker.groups.records import OffsetRecord, offset_record, read_record
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
+from wire.errors import ErrorCode
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
 
 FORGETTING_AT_ONCE: Final = 50
+NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
+"""Deletes an offset that cannot exist."""
 
 
 class GroupShard(Shard[GroupCoordinator]):
@@ -90,6 +94,18 @@ class GroupShard(Shard[GroupCoordinator]):
         self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
         self._carry_out()
         return appended
+
+    async def confirm_leadership(self) -> ErrorCode:
+        """NONE if the replicas still commit a write of this shard: then it has missed no transaction's offsets (T5)."""
+
+        def write(core: GroupCoordinator, call: Call, _: Now) -> None:
+            answer = core.effects.once(call)
+            core.effects.writes.append(
+                Write([NO_CHANGE], lambda _: answer(ErrorCode.NONE), lambda code, _: answer(code))
+            )
+
+        outcome = self.ask("", write) if self.leads else ErrorCode.NOT_COORDINATOR
+        return ErrorCode(await outcome if isinstance(outcome, asyncio.Future) else outcome)
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""

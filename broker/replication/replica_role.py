@@ -125,6 +125,11 @@ class ReplicaRole:
         """Whether another broker may lead by now (see `write_admission`); reads go on."""
         return self._leader is not None and is_cut_off(self._leader, self._context)
 
+    @property
+    def may_be_replaced(self) -> bool:
+        """As `is_cut_off`, but also while followers seem to fetch: their requests may be from before a pause."""
+        return self._leader is not None and bool(self._leader.heirs) and not self._context.is_up_to_date()
+
     def follower_states(self) -> tuple[FollowerState, ...]:
         """The leader's view of its followers; empty on followers."""
         return () if self._leader is None else self._leader.follower_states()

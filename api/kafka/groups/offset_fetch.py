@@ -6,12 +6,15 @@ groups (KIP-709). 9: the member, which matters only to the new consumer groups (
 deleted topics are left out when all are selected.
 """
 
+import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from api.kafka.context import Caller
+from broker.groups.coordinator import GroupCoordinator
 from broker.groups.offsets import NO_OFFSET, CommittedOffset, GroupOffsets, TopicPartition
+from broker.groups.shard import GroupShard
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -41,14 +44,57 @@ class _TopicQuery(NamedTuple):
     error: ErrorCode = ErrorCode.NONE
 
 
-def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -> OffsetFetchResponse:
+def handle(
+    caller: Caller, header: RequestHeader, request: OffsetFetchRequest
+) -> OffsetFetchResponse | asyncio.Future[OffsetFetchResponse]:
     version, stable = header.api_version, request.require_stable
-    if version >= MANY_SINCE:
-        return OffsetFetchResponse(groups=[_group(caller, version, group, stable=stable) for group in request.groups])
+    queries = request.groups if version >= MANY_SINCE else [_only_query(request)]
+    node, groups = caller.listener.context.node, []
+    doubtful: dict[GroupShard, list[str]] = {}
+    for query in queries:
+        try:
+            shard = node.groups.shard(query.group_id)
+        except RefusedError as refused:
+            groups.append(OffsetFetchResponseGroup(query.group_id, error_code=refused.code))
+            continue
+        groups.append(_group(shard.core, node.image, version, query, stable=stable))
+        if stable and shard.replica.may_be_replaced:
+            doubtful.setdefault(shard, []).append(query.group_id)
+    if doubtful:
+        return asyncio.ensure_future(_when_confirmed(version, queries, groups, doubtful))
+    return _response(version, queries, groups)
+
+
+def _only_query(request: OffsetFetchRequest) -> OffsetFetchRequestGroup:
     topics = None
     if request.topics is not None:
         topics = [OffsetFetchRequestTopics(one.name, NO_UUID, one.partition_indexes) for one in request.topics]
-    found = _group(caller, version, OffsetFetchRequestGroup(request.group_id, topics=topics), stable=stable)
+    return OffsetFetchRequestGroup(request.group_id, topics=topics)
+
+
+async def _when_confirmed(
+    version: int,
+    queries: list[OffsetFetchRequestGroup],
+    groups: list[OffsetFetchResponseGroup],
+    doubtful: Mapping[GroupShard, list[str]],
+) -> OffsetFetchResponse:
+    """A consumer that starts at an outdated offset would process records twice (T5)."""
+    codes = await asyncio.gather(*(shard.confirm_leadership() for shard in doubtful))
+    refused = {
+        group_id: OffsetFetchResponseGroup(group_id, error_code=code)
+        for code, group_ids in zip(codes, doubtful.values(), strict=True)
+        for group_id in group_ids
+        if code
+    }
+    return _response(version, queries, [refused.get(group.group_id, group) for group in groups])
+
+
+def _response(
+    version: int, queries: list[OffsetFetchRequestGroup], groups: list[OffsetFetchResponseGroup]
+) -> OffsetFetchResponse:
+    if version >= MANY_SINCE:
+        return OffsetFetchResponse(groups=groups)
+    found, topics = groups[0], queries[0].topics
     if found.error_code and version < ERROR_SINCE:
         return OffsetFetchResponse(topics=[_refused_topic(one, found.error_code) for one in topics or ()])
     return OffsetFetchResponse(
@@ -77,17 +123,14 @@ def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchRes
     return OffsetFetchResponseTopic(query.name, partitions)
 
 
-def _group(caller: Caller, version: int, query: OffsetFetchRequestGroup, *, stable: bool) -> OffsetFetchResponseGroup:
-    node = caller.listener.context.node
-    try:
-        core = node.groups.shard(query.group_id).core
-    except RefusedError as refused:
-        return OffsetFetchResponseGroup(query.group_id, error_code=refused.code)
+def _group(
+    core: GroupCoordinator, image: Image, version: int, query: OffsetFetchRequestGroup, *, stable: bool
+) -> OffsetFetchResponseGroup:
     offsets = core.offsets_of(query.group_id)
     unstable = core.unstable_partitions(query.group_id) if stable else ()
     topics = [
         OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic))
-        for topic in _topic_queries(node.image, version, offsets, query.topics)
+        for topic in _topic_queries(image, version, offsets, query.topics)
     ]
     return OffsetFetchResponseGroup(query.group_id, topics)
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from broker.calls.incoming import IncomingCalls
 from broker.groups.coordinator import GroupCoordinator
+from broker.replication.replica_role import ReplicaRole
 from broker.transactions import transitions
 from broker.transactions.coordinator import Timer, TransactionCoordinator
 from broker.transactions.participant import Participant
@@ -163,4 +164,10 @@ def pending_offsets_visible() -> Iterator[None]:
 @mutant("a new coordinator of groups drops pending offsets", "T5", kind=TRANSACTIONS)
 def pending_offsets_forgotten_after_failover() -> Iterator[None]:
     with patch.object(GroupCoordinator, "load_pending", lambda *_: None):
+        yield
+
+
+@mutant("a coordinator without a session calls its offsets stable", "T5", kind="stale-offsets")
+def a_former_coordinator_answers() -> Iterator[None]:
+    with patch.object(ReplicaRole, "may_be_replaced", new=False):
         yield

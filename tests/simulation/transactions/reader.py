@@ -54,13 +54,13 @@ class CommittedReader(Consumer):
             while not await self.fetch_offset(group_id, is_stable=True):  # noqa: ASYNC110 - as a client does
                 await asyncio.sleep(PAUSE_S)  # sleeps: virtual time
 
-    async def fetch_offset(self, group_id: str, *, is_stable: bool) -> bool:
-        """Ask once; returns whether the answer had an offset."""
+    async def fetch_offset(self, group_id: str, *, is_stable: bool, node_id: int | None = None) -> bool:
+        """Ask once, by default the coordinator; returns whether the answer had an offset."""
         at_least = self._history.committed_offset(group_id) if is_stable else NO_OFFSET
         request = OffsetFetchRequest(group_id, [OffsetFetchRequestTopic(LASTING_TOPIC, [0])], require_stable=is_stable)
         with suppress(OSError):
             answer = await self.ask(
-                self.leader_of(0, OFFSETS_TOPIC), ApiKey.OFFSET_FETCH, OFFSET_FETCH_VERSION, request
+                node_id or self.leader_of(0, OFFSETS_TOPIC), ApiKey.OFFSET_FETCH, OFFSET_FETCH_VERSION, request
             )
             if not answer.error_code and not (found := answer.topics[0].partitions[0]).error_code:
                 self._history.on_offset(group_id, found.committed_offset, at_least=at_least)

@@ -7,13 +7,18 @@ from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
+from unittest.mock import patch
 
 from broker.calls.connection import CallConnection
+from broker.controller.controller_session import ControllerSession
+from broker.groups.host import OFFSETS_TOPIC
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.nemesis import Nemesis
+from tests.simulation.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
 from tests.simulation.transactions.course import TransactionCourse
 from tests.simulation.transactions.faults import calling_end, hold
 from tests.simulation.transactions.history import Attempt
+from tests.simulation.transactions.reader import CommittedReader
 from tests.simulation.transactions.topics import coordinator_of, data_partitions, leader_of
 from tests.simulation.transport import Transport
 from wire.errors import RefusedError
@@ -144,6 +149,43 @@ class IdleZombie(Scenario):
         await self._do(self._client, self._try_to_write(self._client.begin()))
 
 
+class StaleOffsets(Scenario):
+    """The group's coordinator is paused and replaced; a consumer asks it after a commit that it has missed."""
+
+    async def _play(self) -> None:
+        cluster, reader = self._cluster, CommittedReader(self._cluster, self._history)
+        await self._do(reader, reader.read_to_the_ends())
+        former = leader_of(cluster, OFFSETS_TOPIC, 0)
+        await self._pause_before_a_fetch(former)
+        await self._end(await self._open(), commits=True)
+        cluster.processes[former].os_process.resume()
+        await self._do(reader, reader.fetch_offset(NAME, is_stable=True, node_id=former))
+
+    async def _pause_before_a_fetch(self, node_id: int) -> None:
+        """The followers' next fetches wait in its sockets, so it seems to have followers when it goes on."""
+        cluster = self._cluster
+        ends = [end.peer for other in cluster.node_ids for end in cluster.network.client_ends(other, node_id)]
+        releases = [hold(cluster, end) for end in ends]
+        await cluster.run_for(1.5 * FETCH_WAIT_MS / 1000)
+        cluster.processes[node_id].os_process.stop()
+        for release in releases:
+            release()
+        await cluster.run_for(0.01)
+        for other in cluster.node_ids:
+            cluster.network.block(other, node_id)
+
+
+class NoSessions(Scenario):
+    """No broker has a session, but all replicate: transactions commit, and consumers get stable offsets."""
+
+    async def _play(self) -> None:
+        reader = CommittedReader(self._cluster, self._history)
+        with patch.object(ControllerSession, "on_answer", lambda *_, **__: None):
+            await self._cluster.run_for(SESSION_TIMEOUT_MS / 1000)
+            await self._end(await self._open(), commits=True)
+            await self._do(reader, reader.read_to_the_ends())
+
+
 SCENARIOS: Final[dict[str, type[Scenario]]] = {
     "overtaken-marker": OvertakenMarker,
     "stale-coordinator": StaleCoordinator,
@@ -151,4 +193,6 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
     "lost-decision": LostDecision,
     "silent-producer": SilentProducer,
     "idle-zombie": IdleZombie,
+    "stale-offsets": StaleOffsets,
+    "no-sessions": NoSessions,
 }
