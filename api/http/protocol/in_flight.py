@@ -64,6 +64,10 @@ class RequestBytes:
         self.body_bytes = 0
         self.answer_bytes = 0
 
+    def separate(self) -> RequestBytes:
+        """A count of its own, for a task that may end after its request; the task releases it."""
+        return RequestBytes(self._account)
+
     def reserve_body(self, count: int) -> None:
         """Count bytes of the body before they are read; may refuse."""
         account = self._account

@@ -209,14 +209,14 @@ class Forwarder:
 
 async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
     """Read the whole answer. Records count as bytes in flight until they become part of this node's own answer."""
-    held = request_bytes() if call.headers.get("Accept") == RECORD_BATCH else None
-    if held is None or response.content_length is None:
+    if call.headers.get("Accept") != RECORD_BATCH or response.content_length is None:
         return await response.read()
+    held = request_bytes().separate()
     held.reserve_answer(response.content_length)
     try:
         return await response.read()
     finally:
-        held.set_answer(held.answer_bytes - response.content_length)
+        held.release()
 
 
 def url_host(host: str) -> str:

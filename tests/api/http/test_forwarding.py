@@ -9,6 +9,7 @@ import pytest
 from api.http.settings import HttpSettings
 from broker.errors import OutcomeUnknownError
 from tests.api.http.conftest import Api, quick, waits_for_leaders
+from tests.clusters import until
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, iterate_batches
 
@@ -329,3 +330,30 @@ async def test_who_refuses_a_connection_is_named_without_a_librarys_words(led_by
         await api.fetch(partition=api.there),
     ):
         assert f"broker 2 at 127.0.0.1:{port} refused the connection" == answer.body["message"]
+
+
+async def test_a_fetch_that_is_cancelled_in_the_leaders_answer_releases_its_bytes_once(led_by_two):
+    """Another partition has records first, so the request ends before its fetch from the other node does."""
+    api, closed = led_by_two, asyncio.Event()
+    account = api.cluster.context(1).in_flight
+
+    async def stalls(reader, writer):
+        names = ("Stream-Start-Offset", "Stream-Next-Offset", "High-Watermark", "Log-Start-Offset", "Log-End-Offset")
+        head = "".join(f"{name}: 0\r\n" for name in names)
+        for length in (0, 50_000):  # the first fetch finds nothing, and the second one waits
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(f"HTTP/1.1 200 OK\r\n{head}Content-Length: {length}\r\n\r\n".encode())
+        await reader.read()
+        writer.close()
+        await writer.wait_closed()
+        closed.set()
+
+    port = api.cluster.listeners[1].port
+    await api.cluster.listeners[1].stop()
+    async with await asyncio.start_server(stalls, "127.0.0.1", port):
+        consuming = asyncio.ensure_future(api("POST", f"{CONSUME}?timeout=30000", json={"from_beginning": True}))
+        await until(lambda: account.answer_bytes == 50_000)
+        await api("POST", RECORDS, json={"partition_id": api.here})
+        assert 200 == (await consuming).status
+        await closed.wait()
+    assert (0, 0) == (account.held_bytes, account.answer_bytes)
