@@ -134,7 +134,7 @@ class Campaign:
         if not self.found:
             for name in (topic, transactions.topic):
                 delete(self.field, name)
-                (self.directory / f"{name}.jsonl").unlink()
+            (self.directory / f"{topic}.jsonl").unlink()  # that of the transactions is small
 
     def _cycle(
         self, topic: str, workload: ReplicatedWorkload, transactions: TransactionWorkload, cycles: list[Cycle]

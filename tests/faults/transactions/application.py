@@ -102,6 +102,7 @@ class Application:
             self._finish(transaction, plan)
         except StepError as error:
             self._count(error)
+            transaction.errors.append((time.monotonic(), str(error)))
             self._abort(transaction)
 
     def _read_input(self) -> Progress | None:

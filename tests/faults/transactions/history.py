@@ -51,6 +51,8 @@ class Transaction(msgspec.Struct, tag=True):
     ending: Ending = Ending.ABANDONED
     commit_sent_s: float | None = None
     committed_s: float | None = None
+    errors: list[tuple[float, str]] = []
+    """When steps failed, and with what; only for the reader of a history."""
 
 
 class Read(msgspec.Struct, frozen=True, tag=True):
