@@ -70,6 +70,24 @@ def test_a_ratio_is_the_median_of_the_rounds_and_above_1_where_kraft_is_better(m
     assert heading.count("|") == rule.count("|") == cells.count("|")
 
 
+@pytest.mark.parametrize(("warm_up_s", "runs", "beside"), [(600, 5, "Kafka"), (0, 2, "Kafka (JIT 50%)")])
+def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, warm_up_s, runs, beside):
+    monkeypatch.setattr(comparison, "SETTLE_S", 0)
+    loads = []
+
+    class Jvm(Server):
+        def cpu_seconds(self):
+            return len(loads)
+
+        def exact_cpu_seconds(self, **_):
+            return min(len(loads), 3) / 2
+
+    ours = Side(server=Server(name="Kraft", version="", pids=[], port=0), run=Measured)
+    theirs = Side(server=Jvm(name="Kafka", version="", pids=[], port=0), run=lambda _: loads.append(1) or Measured(1))
+    (line,) = compare(Row(title="write", unit="/s", sides=[ours, theirs]), rounds=1, seconds=1, warm_up_s=warm_up_s)
+    assert (runs, beside) == (len(loads), line["beside"])
+
+
 def test_numbers_have_three_digits():
     assert ["0.603", "2.88", "70.8", "404", "33,800"] == [
         number_text(value) for value in (0.60312, 2.8801, 70.8, 403.9, 33_791.0)

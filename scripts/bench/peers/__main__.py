@@ -2,7 +2,7 @@
 
 Starts each server that is on this machine in a temporary folder on 127.0.0.1, and names those that are not, with the
 way to get them. All sides of a row get the same load, by turns, in short rounds. Kraft and Kafka have the same client
-library, settings and bytes. The servers and the load share the machine: run it on a quiet one, with --seconds 5.
+library, settings and bytes. The servers and the load share the machine: run it on a quiet one.
 
 Rows: {rows}.
 """
@@ -13,6 +13,7 @@ import os
 import platform
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Mapping
@@ -20,13 +21,15 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.peers.comparison import Line, Row, compare, markdown
+from scripts.bench.nodes import KRAFT
+from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, Row, compare, markdown
 from scripts.bench.peers.rows import ONE_NODE, THREE_NODES, Servers
 
 LEGEND: Final = """\
 Where a ratio is above 1, Kraft is better. It is the median of {rounds}, one a round, with the lowest and highest.
 `for the same CPU` compares the work for each second of the servers' CPU time, `syncs first` names who has a record on
-disk before it acknowledges it, and memory is Kraft's / the other's."""
+disk before it acknowledges it, and memory is Kraft's / the other's. `JIT` marks a JVM that was not warm yet, with
+the share of its CPU time that still went into compiling."""
 
 
 def options() -> argparse.Namespace:
@@ -36,7 +39,10 @@ def options() -> argparse.Namespace:
     )
     parser.add_argument("--rows", help="only these, such as 16k,single (default: all)")
     parser.add_argument("--seconds", type=float, default=1.0, help="of one measurement (default: 1)")
-    parser.add_argument("--rounds", type=int, default=3, help="of each row, after one to warm up (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="of each row, after the warm-up (default: 3)")
+    parser.add_argument(
+        "--warm-up", type=float, default=WARM_UP_S_MAX, help="most seconds a row for each JVM (default: %(default)s)"
+    )
     parser.add_argument("--directory", help="folder for temporary data (default: the system's temporary folder)")
     chosen = parser.parse_args()
     if chosen.seconds <= 0 or chosen.rounds < 1:
@@ -59,7 +65,10 @@ def measure(
             servers = Servers(folder, nodes, stack, absent)
             for name in wanted:
                 print(f"bench: {name} ...", file=sys.stderr, flush=True)
-                lines += compare(rows[name](servers), rounds=chosen.rounds, seconds=chosen.seconds)
+                row = rows[name](servers)
+                for line in compare(row, rounds=chosen.rounds, seconds=chosen.seconds, warm_up_s=chosen.warm_up):
+                    print(f"bench: | {' | '.join(line.values())} |", file=sys.stderr, flush=True)
+                    lines.append(line)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     return lines
@@ -76,7 +85,9 @@ def main() -> None:
         raise SystemExit("bench: there is nothing to compare Kraft with")
     today = dt.datetime.now(tz=dt.UTC).date()
     print(f"Measured on {today} on {os.cpu_count()} cores ({platform.machine()}, Python {platform.python_version()}):")
-    print(f"`python -m scripts.bench.peers --seconds {chosen.seconds:g} --rounds {chosen.rounds}`.\n")
+    version = subprocess.run([KRAFT, "--version"], capture_output=True, text=True, check=True, timeout=60).stdout
+    times = f"--seconds {chosen.seconds:g} --rounds {chosen.rounds} --warm-up {chosen.warm_up:g}"
+    print(f"`python -m scripts.bench.peers {times}`, {version.strip()}.\n")
     print(markdown(lines))
     print(f"\n{LEGEND.format(rounds=chosen.rounds)}")
 

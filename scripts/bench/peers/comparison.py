@@ -14,7 +14,11 @@ from scripts.bench.peers.processes import Server
 
 SETTLE_S: Final = 0.2
 """After a load, for syncs and followers; what they need is counted."""
-WARM_UP_S_MAX: Final = 10
+WARM_UP_S_MAX: Final = 15
+JIT_THREADS: Final = "CompilerThre"
+"""In the names of the JVM's compilers, as Linux shortens them."""
+JIT_SHARE_MAX: Final = 0.1
+"""A JVM is warm when its compilers take less of its CPU time."""
 MIB: Final = 1 << 20
 
 
@@ -39,6 +43,8 @@ class Side:
 class _Taken(NamedTuple):
     measured: Measured
     cpu_s: float
+    jit_s: float
+    """The part of `cpu_s` that a JVM compiled in."""
     memory_bytes: int
 
 
@@ -58,30 +64,38 @@ Line = dict[str, str]
 """A line of the table: cells by heading."""
 
 
-def compare(row: Row, *, rounds: int, seconds: float) -> Iterator[Line]:
+def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP_S_MAX) -> Iterator[Line]:
     """The table's lines: Kraft beside each other side."""
     if row.warms_up:
         for side in row.sides:
-            _warm_up(side, seconds)
-    taken = [[_take(side, seconds) for side in row.sides] for _ in range(rounds)]
+            _warm_up(side, min(seconds, 1), warm_up_s * max(1, len(side.server.pids)))
+    taken = [[_take(side, seconds, settle_s=SETTLE_S) for side in row.sides] for _ in range(rounds)]
     for index, side in enumerate(row.sides[1:], start=1):
         pairs = [(turns[0], turns[index]) for turns in taken]
         yield _line(row, side, pairs)
 
 
-def _warm_up(side: Side, seconds: float) -> None:
-    enough_s = side.server.cpu_seconds() + side.server.warm_up_cpu_s
-    deadline_s = time.monotonic() + WARM_UP_S_MAX
-    side.run(seconds)
-    while side.server.cpu_seconds() < enough_s and time.monotonic() < deadline_s:
-        side.run(seconds)
+def _warm_up(side: Side, seconds: float, limit_s: float) -> None:
+    deadline_s = time.monotonic() + limit_s
+    while not _is_warm([_take(side, seconds, settle_s=0)]) and time.monotonic() < deadline_s:
+        pass
 
 
-def _take(side: Side, seconds: float) -> _Taken:
-    before_s = side.server.cpu_seconds()
+def _is_warm(taken: Sequence[_Taken]) -> bool:
+    return _jit_share(taken) <= JIT_SHARE_MAX
+
+
+def _jit_share(taken: Sequence[_Taken]) -> float:
+    return statistics.median(one.jit_s / one.cpu_s if one.cpu_s else 0 for one in taken)
+
+
+def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
+    server = side.server
+    before_s, jit_before_s = server.cpu_seconds(), server.exact_cpu_seconds(named=JIT_THREADS)
     measured = side.run(seconds)
-    time.sleep(SETTLE_S)
-    return _Taken(measured, side.server.cpu_seconds() - before_s, side.server.memory_bytes())
+    time.sleep(settle_s)
+    jit_s = server.exact_cpu_seconds(named=JIT_THREADS) - jit_before_s
+    return _Taken(measured, server.cpu_seconds() - before_s, jit_s, server.memory_bytes())
 
 
 def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
@@ -97,9 +111,11 @@ def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
     values = [statistics.median(pair[place].measured.value for pair in pairs) for place in (0, 1)]
     memory = [max(pair[place].memory_bytes for pair in pairs) / MIB for place in (0, 1)]
     syncs = {(True, True): "both", (False, False): "neither", (True, False): "Kraft"}
+    others = [theirs for _, theirs in pairs]
+    remark = f" (JIT {_jit_share(others):.0%})" if row.warms_up and not _is_warm(others) else ""
     return {
         "load": row.title,
-        "beside": f"{side.server.name} {side.server.version}".strip(),
+        "beside": f"{side.server.name} {side.server.version}".strip() + remark,
         "Kraft": f"{number_text(values[0])} {row.unit}",
         "the other": f"{number_text(values[1])} {row.unit}",
         "ratio": spread_text(ratios),

@@ -23,16 +23,15 @@ JVM_OPTIONS: Final = (
     *("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"),
 )
 """Those of Kafka's own start script."""
-
-
-JIT_CPU_S: Final = 5
-"""For the JVM to compile the path of a new load."""
+RETENTION_CHECK_MS: Final = 5000
+"""For both. With the default of five minutes a run would leave tens of gigabytes on the disk."""
 
 
 @contextmanager
 def kraft(folder: Path, *, nodes: int) -> Iterator[Server]:
     """`kraft up` with its defaults."""
-    with cluster(nodes, directory=str(folder)) as made:
+    settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
+    with cluster(nodes, directory=str(folder), settings=settings) as made:
         pids = [node.pid for node in made.nodes]
         yield Server(name="Kraft", version="", pids=pids, port=kafka_port(made.nodes[0].directory))
 
@@ -57,7 +56,7 @@ def kafka(folder: Path, *, nodes: int, settings: Mapping[str, object] | None = N
         for process, port, one in zip(processes, ports, folders, strict=True):
             wait_for_port(port, process, one)
         pids = [process.pid for process in processes]
-        yield Server(name="Kafka", version=_version(), pids=pids, port=ports[0], warm_up_cpu_s=JIT_CPU_S)
+        yield Server(name="Kafka", version=_version(), pids=pids, port=ports[0])
 
 
 def kafka_start_s(folder: Path) -> float:
@@ -95,6 +94,7 @@ def _write_settings(folder: Path, node_id: int, *, ports: Sequence[int], voters:
         "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
         "controller.listener.names": "CONTROLLER",
         "log.dirs": folder / "data",
+        "log.retention.check.interval.ms": RETENTION_CHECK_MS,
         "offsets.topic.replication.factor": min(3, nodes),
         "transaction.state.log.replication.factor": min(3, nodes),
         "transaction.state.log.min.isr": 2 if nodes >= 3 else 1,

@@ -32,19 +32,18 @@ class Server:
     pids: Sequence[int]
     port: int
     """That of the first node for clients."""
-    warm_up_cpu_s: float = 0
-    """The CPU time that it spends on a new load before it is as fast as it gets."""
 
     def cpu_seconds(self) -> float:
         """User and system time of all processes, with that of their ended children."""
         return sum(sum(map(int, _stat(pid)[11:15])) for pid in self.pids) / TICKS_PER_S
 
-    def exact_cpu_seconds(self) -> float:
-        """The CPU time of the running threads alone, which is exact to the nanosecond, for servers that do little."""
+    def exact_cpu_seconds(self, *, named: str = "") -> float:
+        """The CPU time of the running threads that have this in their name, exact to the nanosecond."""
         spent_ns = 0
         for clock in (clock for pid in self.pids for clock in Path(f"/proc/{pid}/task").glob("*/schedstat")):
             with contextlib.suppress(OSError):  # the thread has just ended
-                spent_ns += int(clock.read_text(encoding="ascii").split()[0])
+                if named in clock.with_name("comm").read_text(encoding="utf-8"):
+                    spent_ns += int(clock.read_text(encoding="ascii").split()[0])
         return spent_ns / 1e9
 
     def memory_bytes(self) -> int:
@@ -73,12 +72,8 @@ def running(
     try:
         yield process
     finally:
-        process.terminate()
-        try:
-            process.wait(timeout=30)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait(timeout=30)
+        process.kill()  # its data is dropped, and the last node of Kafka would wait for a quorum to let it stop
+        process.wait(timeout=30)
 
 
 def wait_for_port(port: int, process: subprocess.Popen[bytes], folder: Path) -> None:

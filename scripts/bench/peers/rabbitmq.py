@@ -40,6 +40,8 @@ def rabbitmq(folder: Path) -> Iterator[Server]:
     (folder / "rabbitmq.conf").write_text(settings, encoding="ascii")
     environment = {
         "HOME": str(folder),
+        "ERL_AFLAGS": "-kernel inet_dist_use_interface {127,0,0,1}",  # also for the nodes that the server starts
+        "ERL_EPMD_ADDRESS": "127.0.0.1",
         "ERL_EPMD_PORT": str(names_port),
         "RABBITMQ_NODENAME": "bench@localhost",
         "RABBITMQ_DIST_PORT": str(distribution_port),
@@ -47,7 +49,7 @@ def rabbitmq(folder: Path) -> Iterator[Server]:
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
         "RABBITMQ_MNESIA_BASE": str(folder / "data"),
         "RABBITMQ_LOG_BASE": str(folder / "log"),
-        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-noinput -kernel inet_dist_use_interface {127,0,0,1}",
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-noinput",
         "RABBITMQ_ALLOW_INPUT": "yes",  # so that the server replaces its start script, and has its pid
     }
     names = [epmd, "-port", str(names_port), "-address", "127.0.0.1"]

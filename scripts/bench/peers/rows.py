@@ -188,21 +188,22 @@ def start(servers: Servers) -> Row:
     return Row(title="start", unit="s", sides=sides, lower_is_better=True, warms_up=False, is_write=False)
 
 
-def replicated(servers: Servers) -> Row:
+def replicated(servers: Servers, *, batch_kib: int) -> Row:
     sides = []
     for server in servers.kafka_protocol():
-        topic = create_topic(server, "replicated", partitions=6, replicas=3)
+        topic = create_topic(server, f"replicated-{batch_kib}", partitions=6, replicas=3)
         load = partial(
             kafka_loads.produce_by_library,
             server,
             topic,
             partitions=6,
-            batch_bytes=100 * KIB,
+            batch_bytes=batch_kib * KIB,
             value_bytes=KIB,
             acks=-1,
         )
         sides.append(Side(server=server, run=_per_s(load, KIB), syncs=server.name == "Kraft"))
-    return Row(title="three nodes: write with librdkafka, `acks=all`, defaults", unit="MB/s", sides=sides)
+    title = f"three nodes: write with librdkafka, batches of {batch_kib} KiB, `acks=all`, defaults"
+    return Row(title=title, unit="MB/s", sides=sides)
 
 
 def latency(servers: Servers) -> Row:
@@ -231,4 +232,8 @@ ONE_NODE: Final = {
     "writes": writes,
     "reads": reads,
 }
-THREE_NODES: Final = {"replicated": replicated, "latency": latency}
+THREE_NODES: Final[Mapping[str, Callable[[Servers], Row]]] = {
+    "replicated-16k": partial(replicated, batch_kib=16),
+    "replicated": partial(replicated, batch_kib=100),
+    "latency": latency,
+}
