@@ -16,10 +16,12 @@ from tests.clients.compatibility_table import Outcome, Results, write_page
 from tests.clients.conversation import RealClient
 from tests.clients.features import CLIENTS
 from tests.clients.installation import MissingError, command_of, environment_of
-from tests.faults.harness import Cluster, Node
+from tests.clients.observer import Observer
+from tests.faults.harness import Cluster, Deadline, Node
 
 PAGE = "KRAFT_COMPATIBILITY_PAGE"
 """The environment variable with the file for this run's table."""
+SETTINGS = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4")
 CLUSTER = pytest.StashKey[Cluster]()
 
 
@@ -30,7 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three nodes; a test that kills one has it back before the next test."""
-    found = Cluster(tmp_path_factory.mktemp("clients") / "cluster", 3, ["offsets.topic.num.partitions=4"])
+    found = Cluster(tmp_path_factory.mktemp("clients") / "cluster", 3, SETTINGS)
     request.config.stash[CLUSTER] = found
     yield found
     found.close()
@@ -142,6 +144,20 @@ class Topics:
 @pytest.fixture
 def topics(cluster: Cluster) -> Topics:
     return Topics(next(iter(cluster.nodes.values())))
+
+
+@pytest.fixture
+def whole_again(cluster: Cluster, topics: Topics) -> Iterator[None]:
+    """The next test has three nodes, with everything in sync."""
+    yield
+    cluster.restart_dead()
+    for topic in topics.ask("")["data"]:
+        cluster.wait_well(topic["topic_name"], topic["partitions_count"], Deadline(60))
+
+
+@pytest.fixture(scope="session")
+def observer(cluster: Cluster) -> Observer:
+    return Observer(cluster.kafka_servers)
 
 
 def record_fields(record: dict[str, Any]) -> dict[str, Any]:

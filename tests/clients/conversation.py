@@ -5,14 +5,20 @@ Every client has a driver (`drivers/`) in its own language with the same calls, 
     start           bootstrap, login: {"mechanism", "user", "password"} or null; the password of OAUTHBEARER is a token
                     -> {"version": "2.2.4"}, and where it is so "sets_time": false, "reads_headers": false
     produce         topic, compression, acks, idempotent, records -> [[partition, offset], ...] in the order of records
-    read            topic, partition, offset, count -> records: by assignment, from that offset on
+    read            topic, partition, offset, count, isolation -> records: by assignment, from that offset on
     read_paused     topic, count -> {"while_paused", "after_resume"}: partitions 0 (paused) and 1 from their beginning
     ends            topic, partition -> [earliest, latest]
     offset_for_time topic, partition, timestamp -> offset
-    join            group, topics, strategy, session_timeout_ms -> None: this process is a member from now on
+    join            group, topics, strategy, session_timeout_ms -> None: this process is a member from now on,
+                    and reads committed records
     state           -> {"assignment": [[topic, partition], ...], "records": those since the last call}
     commit          -> None: the positions of all records that `state` has returned
     leave           -> None
+    init_transactions  producer, transactional_id, timeout_ms -> None: `producer` names it in the next calls
+    begin           producer -> None
+    write           producer, topic, records -> None: their partitions and values, in the open transaction
+    send_offsets    producer -> None: the member's positions; for the producer that was made last before `join`
+    end             producer, commit -> None
     and of admin: create_topic, list_topics, describe_topic, delete_topic, add_partitions, describe_config,
     alter_config, list_groups, describe_group, delete_group, delete_records, describe_cluster
 

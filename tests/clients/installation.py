@@ -16,6 +16,7 @@ from pathlib import Path
 
 DRIVERS = Path(__file__).parent / "drivers"
 INSTALL_S = 600
+JAVA = ("java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 KCAT_PACKAGES = ("kcat", "librdkafka1", "libyajl2")
 
 
@@ -78,7 +79,7 @@ def _npm_install(folder: Path) -> None:
 
 
 def _franz_go() -> list[str]:
-    folder = _installed("franz-go", ["go.mod", "go.sum", "main.go"], _go_build, needs=("go",))
+    folder = _installed("franz-go", ["go.mod", "go.sum", "main.go", "transactions.go"], _go_build, needs=("go",))
     return [str(folder / "driver")]
 
 
@@ -88,7 +89,7 @@ def _go_build(folder: Path) -> None:
 
 def _java() -> list[str]:
     folder = _installed("java", ["pom.xml", "Driver.java"], _maven_copy, needs=("java", "javac", "mvn"))
-    return ["java", "-XX:+UseSerialGC", "-Xmx256m", "-cp", f"{folder / 'lib/*'}:{folder}", "Driver"]
+    return [*JAVA, "-Xmx256m", "-cp", f"{folder / 'lib/*'}:{folder}", "Driver"]
 
 
 def java_tools() -> list[str]:
@@ -100,7 +101,7 @@ def java_applications() -> list[str]:
     """Java with the class path of Kafka Streams, Kafka Connect and our own WordCount."""
     files = ["pom.xml", "WordCount.java"]
     folder = _installed("java-applications", files, _maven_copy, needs=("java", "javac", "mvn"))
-    return ["java", "-XX:+UseSerialGC", "-Xmx512m", "-cp", f"{folder / 'lib/*'}:{folder}"]
+    return [*JAVA, "-Xmx512m", "-cp", f"{folder / 'lib/*'}:{folder}"]
 
 
 def _maven_copy(folder: Path) -> None:

@@ -6,20 +6,11 @@ from broker.coordination.host import key_hash
 from tests.clients.records import numbered, values
 from tests.clients.test_groups import PATIENCE_S, Member, fill, new_group
 from tests.clients.test_produce import produce, read
-from tests.faults.harness import Deadline, wait_until
+from tests.faults.harness import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 RECORDS = 30_000
 OFFSETS = "__consumer_offsets"
-
-
-@pytest.fixture
-def whole_again(cluster, topics):
-    """The next test has three nodes, with everything in sync."""
-    yield
-    cluster.restart_dead()
-    for topic in topics.ask("")["data"]:
-        cluster.wait_well(topic["topic_name"], topic["partitions_count"], Deadline(60))
 
 
 @pytest.mark.feature("leader killed")

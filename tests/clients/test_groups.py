@@ -17,11 +17,11 @@ PATIENCE_S = 60.0
 class Member:
     """The process of one member, and everything that it has reported."""
 
-    def __init__(self, client, group, topic, *, strategy="range"):
+    def __init__(self, client, group, topic, *, strategy="range", session_ms=SESSION_MS):
         self.client = client
         self.taken = []
         self.assignment = []
-        client.call("join", group=group, topics=[topic], strategy=strategy, session_timeout_ms=SESSION_MS)
+        client.call("join", group=group, topics=[topic], strategy=strategy, session_timeout_ms=session_ms)
 
     def look(self):
         state = self.client.call("state")

@@ -21,8 +21,8 @@ def same(client, sent, found):
     assert contents(sent, **whole) == contents(found, **whole)
 
 
-def read(client, topic, count, *, partition=0, offset=0):
-    return client.call("read", topic=topic, partition=partition, offset=offset, count=count)
+def read(client, topic, count, *, partition=0, offset=0, isolation="read_uncommitted"):
+    return client.call("read", topic=topic, partition=partition, offset=offset, count=count, isolation=isolation)
 
 
 @pytest.mark.feature("compression {codec}")

@@ -25,6 +25,7 @@ class AiokafkaDriver(Driver):
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
         self.admin_client: AIOKafkaAdminClient | None = None
+        self.producers: dict[str, AIOKafkaProducer] = {}
 
     def start(self, bootstrap: str, login: dict[str, str] | None) -> dict[str, str]:
         self.common: dict[str, Any] = {"bootstrap_servers": bootstrap, "metadata_max_age_ms": 2000}
@@ -70,22 +71,22 @@ class AiokafkaDriver(Driver):
             await producer.stop()
         return [[one.partition, one.offset] if one is not None else None for one in placed]
 
-    async def _with_reader(self, work: Any) -> Any:
-        consumer = AIOKafkaConsumer(**self.common, enable_auto_commit=False)
+    async def _with_reader(self, work: Any, isolation: str = "read_uncommitted") -> Any:
+        consumer = AIOKafkaConsumer(**self.common, enable_auto_commit=False, isolation_level=isolation)
         await consumer.start()
         try:
             return await work(consumer)
         finally:
             await consumer.stop()
 
-    def read(self, topic: str, partition: int, offset: int, count: int) -> Any:
+    def read(self, topic: str, partition: int, offset: int, count: int, isolation: str) -> Any:
         async def work(consumer: AIOKafkaConsumer) -> Any:
             wanted = TopicPartition(topic, partition)
             consumer.assign([wanted])
             consumer.seek(wanted, offset)
             return await _consumed(consumer, count)
 
-        return self._run(self._with_reader(work))
+        return self._run(self._with_reader(work, isolation))
 
     def read_paused(self, topic: str, count: int) -> Any:
         async def work(consumer: AIOKafkaConsumer) -> Any:
@@ -119,6 +120,7 @@ class AiokafkaDriver(Driver):
     def join(self, group: str, topics: list[str], strategy: str, session_timeout_ms: int) -> None:
         if strategy != "range":
             raise UnsupportedError("has no cooperative rebalancing")
+        self.group = group
         self.records: list[Any] = []
         self.positions: dict[TopicPartition, int] = {}
 
@@ -127,6 +129,7 @@ class AiokafkaDriver(Driver):
                 *topics,
                 **self.common,
                 group_id=group,
+                isolation_level="read_committed",
                 auto_offset_reset="earliest",
                 enable_auto_commit=False,
                 session_timeout_ms=session_timeout_ms,
@@ -155,6 +158,34 @@ class AiokafkaDriver(Driver):
     def leave(self) -> None:
         self.is_member = False
         self._run(self.member.stop())
+
+    # -- transactions
+
+    def init_transactions(self, producer: str, transactional_id: str, timeout_ms: int) -> None:
+        async def work() -> None:
+            self.producers[producer] = AIOKafkaProducer(
+                **self.common, transactional_id=transactional_id, transaction_timeout_ms=timeout_ms
+            )
+            await self.producers[producer].start()
+
+        self._run(work())
+
+    def begin(self, producer: str) -> None:
+        self._run(self.producers[producer].begin_transaction())
+
+    def write(self, producer: str, topic: str, records: list[Any]) -> None:
+        async def work() -> None:
+            send = self.producers[producer].send
+            await asyncio.gather(*[await send(topic, decoded(one["v"]), partition=one["p"]) for one in records])
+
+        self._run(work())
+
+    def send_offsets(self, producer: str) -> None:
+        self._run(self.producers[producer].send_offsets_to_transaction(self.positions, self.group))
+
+    def end(self, producer: str, *, commit: bool) -> None:
+        found = self.producers[producer]
+        self._run(found.commit_transaction() if commit else found.abort_transaction())
 
     # -- admin
 

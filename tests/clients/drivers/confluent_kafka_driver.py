@@ -18,6 +18,7 @@ class ConfluentDriver(Driver):
             else:
                 self.common |= {"sasl.username": login["user"], "sasl.password": login["password"]}
         self.admin_client: admin.AdminClient | None = None
+        self.producers: dict[str, Producer] = {}
         return {"version": f"{confluent_kafka.__version__} (librdkafka {confluent_kafka.libversion()[0]})"}
 
     def produce(self, topic: str, compression: str, acks: str, records: list[Any], *, idempotent: bool) -> Any:
@@ -45,11 +46,11 @@ class ConfluentDriver(Driver):
                 raise KafkaException(error)
         return [[message.partition(), message.offset()] for _, (_, message) in sorted(found.items())]
 
-    def _reader(self) -> Consumer:
-        return Consumer(self.common | {"group.id": "none", "enable.auto.commit": False})
+    def _reader(self, isolation: str = "read_committed") -> Consumer:
+        return Consumer(self.common | {"group.id": "none", "enable.auto.commit": False, "isolation.level": isolation})
 
-    def read(self, topic: str, partition: int, offset: int, count: int) -> Any:
-        consumer = self._reader()
+    def read(self, topic: str, partition: int, offset: int, count: int, isolation: str) -> Any:
+        consumer = self._reader(isolation)
         consumer.assign([TopicPartition(topic, partition, offset)])
         try:
             return [_record(message) for message in _consumed(consumer, count)]
@@ -118,6 +119,35 @@ class ConfluentDriver(Driver):
     def leave(self) -> None:
         self.is_member = False
         self.member.close()
+
+    # -- transactions
+
+    def init_transactions(self, producer: str, transactional_id: str, timeout_ms: int) -> None:
+        settings = {"transactional.id": transactional_id, "transaction.timeout.ms": timeout_ms}
+        self.producers[producer] = Producer(self.common | settings)
+        self.producers[producer].init_transactions(REQUEST_S)
+
+    def begin(self, producer: str) -> None:
+        self.producers[producer].begin_transaction()
+
+    def write(self, producer: str, topic: str, records: list[Any]) -> None:
+        errors: list[Any] = []
+        for record in records:
+            self.producers[producer].produce(
+                topic, decoded(record["v"]), partition=record["p"], on_delivery=lambda error, _: errors.append(error)
+            )
+        if self.producers[producer].flush(REQUEST_S):
+            raise TimeoutError("not all was delivered")
+        for error in filter(None, errors):
+            raise KafkaException(error)
+
+    def send_offsets(self, producer: str) -> None:
+        offsets = [TopicPartition(*key, offset) for key, offset in self.positions.items()]
+        self.producers[producer].send_offsets_to_transaction(offsets, self.member.consumer_group_metadata(), REQUEST_S)
+
+    def end(self, producer: str, *, commit: bool) -> None:
+        found = self.producers[producer]
+        (found.commit_transaction if commit else found.abort_transaction)(REQUEST_S)
 
     # -- admin
 

@@ -33,6 +33,7 @@ class KafkaPythonDriver(Driver):
             else:
                 self.common |= {"sasl_plain_username": login["user"], "sasl_plain_password": login["password"]}
         self.admin_client: KafkaAdminClient | None = None
+        self.producers: dict[str, KafkaProducer] = {}
         return {"version": kafka.__version__}
 
     def produce(self, topic: str, compression: str, acks: str, records: list[Any], *, idempotent: bool) -> Any:
@@ -65,11 +66,11 @@ class KafkaPythonDriver(Driver):
             producer.close(5)
         return [[one.partition, one.offset] for one in placed]
 
-    def _reader(self) -> KafkaConsumer:
-        return KafkaConsumer(**self.common, enable_auto_commit=False)
+    def _reader(self, isolation: str = "read_uncommitted") -> KafkaConsumer:
+        return KafkaConsumer(**self.common, enable_auto_commit=False, isolation_level=isolation)
 
-    def read(self, topic: str, partition: int, offset: int, count: int) -> Any:
-        consumer = self._reader()
+    def read(self, topic: str, partition: int, offset: int, count: int, isolation: str) -> Any:
+        consumer = self._reader(isolation)
         wanted = TopicPartition(topic, partition)
         consumer.assign([wanted])
         consumer.seek(wanted, offset)
@@ -112,6 +113,7 @@ class KafkaPythonDriver(Driver):
             *topics,
             **self.common,
             group_id=group,
+            isolation_level="read_committed",
             auto_offset_reset="earliest",
             enable_auto_commit=False,
             session_timeout_ms=session_timeout_ms,
@@ -138,6 +140,29 @@ class KafkaPythonDriver(Driver):
     def leave(self) -> None:
         self.is_member = False
         self.member.close()
+
+    # -- transactions
+
+    def init_transactions(self, producer: str, transactional_id: str, timeout_ms: int) -> None:
+        self.producers[producer] = KafkaProducer(
+            **self.common, transactional_id=transactional_id, transaction_timeout_ms=timeout_ms
+        )
+        self.producers[producer].init_transactions()
+
+    def begin(self, producer: str) -> None:
+        self.producers[producer].begin_transaction()
+
+    def write(self, producer: str, topic: str, records: list[Any]) -> None:
+        for future in [self.producers[producer].send(topic, decoded(one["v"]), partition=one["p"]) for one in records]:
+            future.get(REQUEST_S)
+
+    def send_offsets(self, producer: str) -> None:
+        offsets = {one: OffsetAndMetadata(offset, "", -1) for one, offset in self.positions.items()}
+        self.producers[producer].send_offsets_to_transaction(offsets, self.member.group_metadata())
+
+    def end(self, producer: str, *, commit: bool) -> None:
+        found = self.producers[producer]
+        (found.commit_transaction if commit else found.abort_transaction)()
 
     # -- admin
 

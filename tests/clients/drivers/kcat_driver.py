@@ -5,6 +5,7 @@ Its program is the first argument: `path`, or `folder of its libraries:path`.
 
 import contextlib
 import ctypes
+import itertools
 import json
 import os
 import re
@@ -14,12 +15,16 @@ import subprocess
 import sys
 import threading
 import time
+import zlib
 from typing import Any
 
 from driver_loop import REQUEST_S, Driver, UnsupportedError, decoded, record_fields, serve
 
 FORMAT = "%p %o %T %K %S\n%k%s"
 COMMIT_INTERVAL_MS = 100
+TRANSACTION_PARTITIONS = 2
+INPUT_BLOCK_BYTES = 4096
+"""kcat reads its input in blocks up to this size, and skips empty lines."""
 _DELIVERED = re.compile(rb"Message delivered to partition (\d+) \(offset (-?\d+)\)")
 _REBALANCED = re.compile(rb"rebalanced(?:: incremental (assignment|revoke)\w* of .*?)? \(memberid [^)]*\): (.*)")
 _PARTITION = re.compile(rb"([^ ,]+) \[(\d+)\]")
@@ -31,6 +36,8 @@ class KcatDriver(Driver):
         library, _, self.program = sys.argv[1].rpartition(":")
         self.environment = dict(os.environ) | ({"LD_LIBRARY_PATH": library} if library else {})
         self.to_cluster = ["-b", bootstrap]
+        self.producers: dict[str, list[str]] = {}
+        self.transactions: dict[str, subprocess.Popen[bytes]] = {}
         if login is not None:
             if login["mechanism"] == "OAUTHBEARER":
                 raise UnsupportedError("takes no token, but gets its own from an OpenID Connect provider")
@@ -83,9 +90,10 @@ class KcatDriver(Driver):
             placed |= dict(zip(chosen, sorted(delivered) or [[partition, -1]] * len(chosen), strict=True))
         return [placed[number] for number in range(len(records))]
 
-    def read(self, topic: str, partition: int, offset: int, count: int) -> Any:
+    def read(self, topic: str, partition: int, offset: int, count: int, isolation: str) -> Any:
         where = ("-t", topic, "-p", str(partition), "-o", str(offset), "-c", str(count))
-        return _records(bytearray(self._run("-C", "-q", *where, "-f", FORMAT).stdout))
+        level = ("-X", f"isolation.level={isolation}")
+        return _records(bytearray(self._run("-C", "-q", *where, *level, "-f", FORMAT).stdout))
 
     def read_paused(self, topic: str, count: int) -> Any:
         raise UnsupportedError("cannot pause")
@@ -147,6 +155,40 @@ class KcatDriver(Driver):
         self.member.send_signal(signal.SIGTERM)
         self.member.wait(REQUEST_S)
 
+    # -- transactions: each is a run, which commits at the end of its input and aborts after a signal
+
+    def init_transactions(self, producer: str, transactional_id: str, timeout_ms: int) -> None:
+        self.producers[producer] = [f"-Xtransactional.id={transactional_id}", f"-Xtransaction.timeout.ms={timeout_ms}"]
+
+    def begin(self, producer: str) -> None:
+        """The run starts with the first write, which names its topic."""
+
+    def write(self, producer: str, topic: str, records: list[Any]) -> None:
+        if producer not in self.transactions:
+            self.transactions[producer] = subprocess.Popen(
+                [self.program, *self.to_cluster, *self.producers[producer], "-P", "-t", topic, "-K:", "-m", "60"],
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=self.environment,
+                preexec_fn=_die_with_parent,  # noqa: PLW1509 - as for a member
+            )
+        lines = b"".join(b"%s:%s\n" % (_key_for(record["p"]), decoded(record["v"])) for record in records)
+        pipe = self.transactions[producer].stdin
+        assert pipe is not None
+        pipe.write(lines + b"\n" * INPUT_BLOCK_BYTES)
+
+    def send_offsets(self, producer: str) -> None:
+        raise UnsupportedError("either reads or writes in one run")
+
+    def end(self, producer: str, *, commit: bool) -> None:
+        run = self.transactions.pop(producer)
+        if not commit:
+            run.send_signal(signal.SIGTERM)
+        printed = run.communicate(timeout=REQUEST_S)[1].decode(errors="replace")
+        if ("Transaction successfully committed" if commit else "Aborting transaction") not in printed:
+            raise RuntimeError(printed[-1500:])
+
     # -- admin
 
     def list_topics(self) -> list[str]:
@@ -170,6 +212,12 @@ def _records(printed: bytearray) -> list[dict[str, Any]]:
         found.append(record_fields(partition, offset, timestamp, key, value, ()))
         del printed[:value_end]
     return found
+
+
+def _key_for(partition: int) -> bytes:
+    """A key that librdkafka sends to this partition: a run can name only one partition."""
+    keys = (b"%d" % number for number in itertools.count())
+    return next(key for key in keys if zlib.crc32(key) % TRANSACTION_PARTITIONS == partition)
 
 
 def _die_with_parent() -> None:

@@ -56,6 +56,11 @@ type call struct {
 	ReplicationFactor int16             `json:"replication_factor"`
 	Config            map[string]string `json:"config"`
 	Before            int64             `json:"before"`
+	Isolation         string            `json:"isolation"`
+	Producer          string            `json:"producer"`
+	TransactionalID   string            `json:"transactional_id"`
+	TimeoutMs         int               `json:"timeout_ms"`
+	Commit            bool              `json:"commit"`
 }
 
 type login struct {
@@ -78,10 +83,12 @@ func (l *login) mechanism() sasl.Mechanism {
 }
 
 type driver struct {
-	seeds  []string
-	login  *login
-	plain  *kgo.Client
-	member *member
+	seeds     []string
+	login     *login
+	plain     *kgo.Client
+	member    *member
+	producers map[string]*producer
+	newest    *producer
 }
 
 type member struct {
@@ -93,11 +100,15 @@ type member struct {
 }
 
 func (d *driver) client(options ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(d.with(options)...)
+}
+
+func (d *driver) with(options []kgo.Opt) []kgo.Opt {
 	common := []kgo.Opt{kgo.SeedBrokers(d.seeds...), kgo.MetadataMinAge(250 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second)}
 	if d.login != nil {
 		common = append(common, kgo.SASL(d.login.mechanism()))
 	}
-	return kgo.NewClient(append(common, options...)...)
+	return append(common, options...)
 }
 
 func (d *driver) admin() *kadm.Client { return kadm.NewClient(d.plain) }
@@ -185,7 +196,8 @@ func poll(ctx context.Context, client *kgo.Client, found []record, count int) ([
 
 func (d *driver) read(ctx context.Context, c call) (any, error) {
 	from := map[string]map[int32]kgo.Offset{c.Topic: {c.Partition: kgo.NewOffset().At(c.Offset)}}
-	client, err := d.client(kgo.ConsumePartitions(from))
+	levels := map[string]kgo.IsolationLevel{"read_committed": kgo.ReadCommitted(), "read_uncommitted": kgo.ReadUncommitted()}
+	client, err := d.client(kgo.ConsumePartitions(from), kgo.FetchIsolationLevel(levels[c.Isolation]))
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +255,8 @@ func (d *driver) join(c call) (any, error) {
 	if c.Strategy == "cooperative" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
-	client, err := d.client(
+	client, err := d.memberClient(
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumerGroup(c.Group), kgo.ConsumeTopics(c.Topics...), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.SessionTimeout(time.Duration(c.SessionTimeoutMs)*time.Millisecond),
@@ -429,6 +442,9 @@ func (d *driver) administer(ctx context.Context, c call) (any, error) {
 func (d *driver) answer(c call) (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	if c.Producer != "" {
+		return nil, d.transact(ctx, c)
+	}
 	switch c.Call {
 	case "start":
 		return d.start(c)
@@ -456,7 +472,7 @@ func (d *driver) answer(c call) (any, error) {
 }
 
 func main() {
-	d := &driver{}
+	d := &driver{producers: map[string]*producer{}}
 	lines := bufio.NewReaderSize(os.Stdin, 1<<20)
 	answers := json.NewEncoder(os.Stdout)
 	for {

@@ -57,6 +57,7 @@ public class Driver {
     private KafkaConsumer<byte[], byte[]> member;
     private List<Object> records = new ArrayList<>();
     private final Map<TopicPartition, OffsetAndMetadata> positions = new HashMap<>();
+    private final Map<String, KafkaProducer<byte[], byte[]>> producers = new HashMap<>();
 
     public static void main(String[] arguments) throws Exception {
         PrintStream answers = new PrintStream(new FileOutputStream(FileDescriptor.out), true, StandardCharsets.UTF_8);
@@ -94,18 +95,23 @@ public class Driver {
             answer.put("error", String.valueOf(error.getCause()));
         } catch (Exception error) {
             error.printStackTrace();
-            answer.put("error", String.valueOf(error));
+            answer.put("error", error.getCause() == null ? String.valueOf(error) : error + ": " + error.getCause());
         }
         return answer;
     }
 
     private Object result(JsonNode call) throws Exception {
+        if (call.has("producer")) {
+            transact(call, call.get("producer").asText());
+            return null;
+        }
         String topic = call.path("topic").asText();
         int partition = call.path("partition").asInt();
         switch (call.get("call").asText()) {
             case "start": return start(call.get("bootstrap").asText(), call.path("login"));
             case "produce": return produce(call);
-            case "read": return read(new TopicPartition(topic, partition), call.get("offset").asLong(), call.get("count").asInt());
+            case "read": return read(new TopicPartition(topic, partition), call.get("offset").asLong(), call.get("count").asInt(),
+                call.get("isolation").asText());
             case "read_paused": return readPaused(topic, call.get("count").asInt());
             case "ends": return ends(new TopicPartition(topic, partition));
             case "offset_for_time": return offsetForTime(new TopicPartition(topic, partition), call.get("timestamp").asLong());
@@ -196,8 +202,8 @@ public class Driver {
         return found;
     }
 
-    private Object read(TopicPartition partition, long offset, int count) {
-        try (KafkaConsumer<byte[], byte[]> consumer = consumer("enable.auto.commit", false)) {
+    private Object read(TopicPartition partition, long offset, int count, String isolation) {
+        try (KafkaConsumer<byte[], byte[]> consumer = consumer("enable.auto.commit", false, "isolation.level", isolation)) {
             consumer.assign(List.of(partition));
             consumer.seek(partition, offset);
             return consume(consumer, count).subList(0, count);
@@ -236,7 +242,7 @@ public class Driver {
             : "org.apache.kafka.clients.consumer.RangeAssignor";
         member = consumer("group.id", call.get("group").asText(), "auto.offset.reset", "earliest", "enable.auto.commit", false,
             "session.timeout.ms", call.get("session_timeout_ms").asInt(), "heartbeat.interval.ms", 500,
-            "partition.assignment.strategy", assignor);
+            "partition.assignment.strategy", assignor, "isolation.level", "read_committed");
         List<String> topics = new ArrayList<>();
         call.get("topics").forEach(one -> topics.add(one.asText()));
         member.subscribe(topics);
@@ -256,6 +262,31 @@ public class Driver {
         Map<String, Object> state = Map.of("assignment", assignment, "records", records);
         records = new ArrayList<>();
         return state;
+    }
+
+    private void transact(JsonNode call, String name) throws Exception {
+        KafkaProducer<byte[], byte[]> producer = producers.get(name);
+        switch (call.get("call").asText()) {
+            case "init_transactions":
+                Map<String, Object> config = with("client.id", name, "transactional.id", call.get("transactional_id").asText(),
+                    "transaction.timeout.ms", call.get("timeout_ms").asInt());
+                producers.put(name, new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer()));
+                producers.get(name).initTransactions();
+                break;
+            case "begin": producer.beginTransaction(); break;
+            case "write":
+                List<Future<RecordMetadata>> sent = new ArrayList<>();
+                for (JsonNode one : call.get("records"))
+                    sent.add(producer.send(new ProducerRecord<>(call.get("topic").asText(), one.get("p").asInt(), null, decoded(one.get("v")))));
+                for (Future<RecordMetadata> one : sent) one.get();
+                break;
+            case "send_offsets": producer.sendOffsetsToTransaction(positions, member.groupMetadata()); break;
+            case "end":
+                if (call.get("commit").asBoolean()) producer.commitTransaction();
+                else producer.abortTransaction();
+                break;
+            default: throw new IllegalArgumentException("no call " + call.get("call"));
+        }
     }
 
     private Object administer(JsonNode call, String topic, int partition) throws Exception {

@@ -26,6 +26,8 @@ let kafka
 let adminClient
 let member
 let state
+const producers = {}
+const transactions = {}
 
 const encoded = (bytes) => (bytes === null || bytes === undefined ? null : Buffer.from(bytes).toString('base64'))
 const decoded = (text) => (text === null ? null : Buffer.from(text, 'base64'))
@@ -78,9 +80,9 @@ function record_fields (partition, message) {
 }
 
 // kafkajs reads in groups only; a group of its own, with every partition sought, is what it has for an assignment.
-async function withReader (topic, seeks, onMessage, work) {
+async function withReader (topic, seeks, readUncommitted, onMessage, work) {
   const group = `reader-${process.pid}-${Date.now()}-${Math.random()}`
-  const consumer = kafka.consumer({ groupId: group, sessionTimeout: 30000, maxWaitTimeInMs: 300 })
+  const consumer = kafka.consumer({ groupId: group, sessionTimeout: 30000, maxWaitTimeInMs: 300, readUncommitted })
   await consumer.connect()
   await consumer.subscribe({ topics: [topic], fromBeginning: true })
   try {
@@ -104,6 +106,13 @@ async function until (condition, what) {
     if (Date.now() > deadline) throw new Error(what())
     await sleep(20)
   }
+}
+
+function positions () {
+  return [...state.positions].map(([key, offset]) => {
+    const at = key.lastIndexOf('/')
+    return { topic: key.slice(0, at), partition: Number(key.slice(at + 1)), offset: String(offset) }
+  })
 }
 
 const calls = {
@@ -145,12 +154,12 @@ const calls = {
     return placed
   },
 
-  async read ({ topic, partition, offset, count }) {
+  async read ({ topic, partition, offset, count, isolation }) {
     const found = []
     const take = (from, message) => {
       if (from === partition && Number(message.offset) >= offset) found.push(record_fields(from, message))
     }
-    return withReader(topic, [[partition, offset]], take, async () => {
+    return withReader(topic, [[partition, offset]], isolation === 'read_uncommitted', take, async () => {
       await until(() => found.length >= count, () => `${found.length} of ${count} records came`)
       // a fetch that was under way when it was sought may bring what comes before or twice
       const unique = new Map(found.map((one) => [one.o, one]))
@@ -199,7 +208,7 @@ const calls = {
 
   async join ({ group, topics, strategy, session_timeout_ms: sessionTimeout }) {
     if (strategy !== 'range') throw new Unsupported('has no cooperative rebalancing')
-    state = { assignment: [], records: [], positions: new Map() }
+    state = { group, assignment: [], records: [], positions: new Map() }
     member = kafka.consumer({
       groupId: group, sessionTimeout, heartbeatInterval: 500, maxWaitTimeInMs: 300, metadataMaxAge: 2000,
       rebalanceTimeout: 10000,
@@ -229,11 +238,7 @@ const calls = {
   },
 
   async commit () {
-    const offsets = [...state.positions].map(([key, offset]) => {
-      const at = key.lastIndexOf('/')
-      return { topic: key.slice(0, at), partition: Number(key.slice(at + 1)), offset: String(offset) }
-    })
-    await member.commitOffsets(offsets)
+    await member.commitOffsets(positions())
     return null
   },
 
@@ -241,6 +246,26 @@ const calls = {
     await member.disconnect()
     return null
   },
+
+  async init_transactions ({ producer, transactional_id: transactionalId, timeout_ms: transactionTimeout }) {
+    producers[producer] = kafka.producer({ transactionalId, transactionTimeout, maxInFlightRequests: 1 })
+    await producers[producer].connect()
+  },
+
+  async begin ({ producer }) { transactions[producer] = await producers[producer].transaction() },
+
+  async write ({ producer, topic, records }) {
+    const messages = records.map((one) => ({ value: decoded(one.v), partition: one.p }))
+    await transactions[producer].send({ topic, messages })
+  },
+
+  async send_offsets ({ producer }) {
+    const partitions = positions()
+    const topics = [{ topic: partitions[0].topic, partitions }]
+    await transactions[producer].sendOffsets({ consumerGroupId: state.group, topics })
+  },
+
+  async end ({ producer, commit }) { await (commit ? transactions[producer].commit() : transactions[producer].abort()) },
 
   async create_topic ({ topic, partitions, replication_factor: replicationFactor, config }) {
     const configEntries = Object.entries(config).map(([name, value]) => ({ name, value }))
