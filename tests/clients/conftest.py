@@ -15,7 +15,7 @@ import pytest
 from tests.clients.compatibility_table import Outcome, Results, write_page
 from tests.clients.conversation import RealClient
 from tests.clients.features import CLIENTS
-from tests.clients.installation import MissingError, command_of, environment_of
+from tests.clients.installation import MissingError, command_of, environment_of, java_applications
 from tests.clients.observer import Observer
 from tests.faults.harness import Cluster, Deadline, Node
 
@@ -106,6 +106,15 @@ def client(name: str, clients: Clients, record_property: Any) -> RealClient:
     found = clients.usual(name)
     record_property("version", found.version)
     return found
+
+
+@pytest.fixture
+def java(tmp_path: Path) -> list[str]:
+    """The command for an application; a killed one leaves its temporary files behind."""
+    try:
+        return [*java_applications(), f"-Djava.io.tmpdir={tmp_path}"]
+    except MissingError as error:
+        pytest.skip(str(error))
 
 
 class Topics:

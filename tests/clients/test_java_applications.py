@@ -2,12 +2,9 @@
 
 import asyncio
 import os
-import signal
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
@@ -18,7 +15,7 @@ from metadata.requests import AlterUserRequest
 from tests.api.kafka.messages import fetch, fetched, produce
 from tests.api.kafka.raw_client import OPENED, RawClient
 from tests.api.kafka.rights import CLOSED, allow, connect_as, set_acls
-from tests.clients.installation import MissingError, environment_of, java_applications
+from tests.clients.application import CONNECT, CONNECT_TOPICS, FILE_STREAM, Application, connect_settings, put_connector
 from tests.clusters import RealCluster
 from wire.messages import ApiKey
 from wire.record_batch import iterate_batches
@@ -26,21 +23,14 @@ from wire.record_batch import iterate_batches
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 TOPIC, GROUP = ResourceType.TOPIC, ResourceType.GROUP
 READ, WRITE, CREATE, ALL = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.ALL
-STRINGS = "org.apache.kafka.connect.storage.StringConverter"
-
-
-@pytest.fixture
-def java() -> list[str]:
-    """The command; made before the cluster, whose node runs in this process."""
-    try:
-        return java_applications()
-    except MissingError as error:
-        pytest.skip(str(error))
 
 
 @pytest.fixture
 async def cluster(java: list[str], tmp_path: Path) -> AsyncIterator[RealCluster]:
-    """A node that applies ACLs and whose clients log in; one user, `app`, without any right."""
+    """A node that applies ACLs and whose clients log in; one user, `app`, without any right.
+
+    It runs in this process, so `java` is installed first.
+    """
     security = {"CLIENTS": ListenerSecurity(mechanisms=(SaslMechanism.SCRAM_SHA_512,))}
     async with RealCluster(tmp_path, settings=CLOSED, security=security) as made:
         credentials = credentials_of("secret", salt=os.urandom(16))
@@ -60,42 +50,26 @@ def login(prefix: str = "") -> dict[str, object]:
     }
 
 
-@asynccontextmanager
-async def running(command: list[str], folder: Path, settings: dict[str, object]) -> AsyncIterator[Callable[[], str]]:
-    """A Java application, stopped at the end; yields a function for its log."""
-    properties, log = folder / "application.properties", folder / "application.log"
-    properties.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    with log.open("wb") as file:
-        process = await asyncio.create_subprocess_exec(
-            *command, properties, stdout=file, stderr=file, env=environment_of("java")
-        )
-    try:
-        yield log.read_text
-    finally:
-        process.send_signal(signal.SIGTERM)
-        try:
-            await asyncio.wait_for(process.wait(), 30)
-        except TimeoutError:
-            process.kill()
-
-
 async def records(client: RawClient, topic: str) -> list[tuple[bytes, bytes]]:
     """All keys and values in partition 0."""
     answer = fetched(await client.ask(ApiKey.FETCH, fetch(topic, max_wait_ms=200), 12))
     assert not answer.error_code, answer
-    found = (one for some in iterate_batches(answer.records) for one in some.records())
+    found = (one for some in iterate_batches(answer.records) if not some.is_control for one in some.records())
     return [(bytes(one.key), bytes(one.value)) for one in found]
 
 
-async def test_streams_counts_words(cluster, java, tmp_path):
+@pytest.mark.parametrize("guarantee", ["at_least_once", "exactly_once_v2"])
+async def test_streams_counts_words(cluster, java, tmp_path, guarantee):
     made = cluster.nodes[0]
     prefixed = PatternType.PREFIXED
+    transactions = allow("app", WRITE, ResourceType.TRANSACTIONAL_ID, "words-", pattern_type=prefixed)
     await set_acls(
         made.node,
         allow("app", READ, TOPIC, "lines"),
         allow("app", WRITE, TOPIC, "counts"),
         allow("app", ALL, TOPIC, "words-", pattern_type=prefixed),
         allow("app", ALL, GROUP, "words", pattern_type=prefixed),
+        *([transactions] if guarantee == "exactly_once_v2" else []),
     )
     root = await connect_as(made.listener, "root")
     for topic in ("lines", "counts"):
@@ -104,21 +78,22 @@ async def test_streams_counts_words(cluster, java, tmp_path):
     settings = {
         "bootstrap.servers": f"127.0.0.1:{made.clients.port}",
         "application.id": "words",
+        "processing.guarantee": guarantee,
         "auto.offset.reset": "earliest",
         "commit.interval.ms": 200,
         "state.dir": tmp_path / "state",
         **login(),
     }
     expected = {b"to": 2, b"be": 2, b"or": 1, b"not": 1}
-    async with running([*java, "WordCount"], tmp_path, settings) as log, asyncio.timeout(120):
-        while expected != (found := {word: int.from_bytes(count) for word, count in await records(root, "counts")}):
-            assert "AuthorizationException" not in log(), (found, log())
+    with Application([*java, "WordCount"], tmp_path, settings) as application:
+        async with asyncio.timeout(120):
+            while expected != {word: int.from_bytes(count) for word, count in await records(root, "counts")}:
+                assert "AuthorizationException" not in application.log()
 
 
 async def test_connect_copies_a_file_through_a_topic(cluster, java, tmp_path):
     made = cluster.nodes[0]
-    topics = {kind: f"connect-{kind}" for kind in ("config", "offset", "status")}
-    internal = [allow("app", right, TOPIC, name) for name in topics.values() for right in (CREATE, READ, WRITE)]
+    internal = [allow("app", right, TOPIC, name) for name in CONNECT_TOPICS.values() for right in (CREATE, READ, WRITE)]
     await set_acls(
         made.node,
         *internal,
@@ -129,40 +104,25 @@ async def test_connect_copies_a_file_through_a_topic(cluster, java, tmp_path):
     )
     await cluster.create("copied")
     (port,) = free_ports(1)
-    url = f"http://127.0.0.1:{port}/connectors"
     settings = {
         "bootstrap.servers": f"127.0.0.1:{made.clients.port}",
-        "group.id": "workers",
-        "listeners": f"http://127.0.0.1:{port}",
-        "key.converter": STRINGS,
-        "value.converter": STRINGS,
-        **{f"{kind}.storage.topic": name for kind, name in topics.items()},
-        **{f"{kind}.storage.replication.factor": 1 for kind in topics},
+        **connect_settings(port, replicas=1),
         **login(),
         **login("producer."),
         **login("consumer."),
     }
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
     source.write_text("one\ntwo\n")
-    file = "org.apache.kafka.connect.file.FileStream"
     connectors = {
-        "source": {"connector.class": f"{file}SourceConnector", "file": str(source), "topic": "copied"},
-        "sink": {"connector.class": f"{file}SinkConnector", "file": str(sink), "topics": "copied"},
+        "source": {"connector.class": f"{FILE_STREAM}SourceConnector", "file": str(source), "topic": "copied"},
+        "sink": {"connector.class": f"{FILE_STREAM}SinkConnector", "file": str(sink), "topics": "copied"},
     }
-    main = "org.apache.kafka.connect.cli.ConnectDistributed"
-    async with running([*java, main], tmp_path, settings) as log, aiohttp.ClientSession() as http, asyncio.timeout(200):
-        for name, config in connectors.items():
-            while not await is_created(http, url, {"name": name, "config": config}):
-                assert "AuthorizationException" not in log(), log()
-                await asyncio.sleep(0.5)  # sleeps: no event says that Connect is ready
-        while not sink.exists() or sink.read_text() != "one\ntwo\n":
-            assert "AuthorizationException" not in log(), log()
-            await asyncio.sleep(0.2)  # sleeps: as above
-
-
-async def is_created(http: aiohttp.ClientSession, url: str, connector: dict[str, object]) -> bool:
-    try:
-        async with http.post(url, json=connector) as answer:
-            return answer.status in {201, 409}
-    except aiohttp.ClientError:
-        return False
+    with Application([*java, CONNECT], tmp_path, settings) as application:
+        async with asyncio.timeout(200):
+            for name, config in connectors.items():
+                while not await asyncio.to_thread(put_connector, port, name, config):
+                    assert "AuthorizationException" not in application.log()
+                    await asyncio.sleep(0.5)  # sleeps: no event says that Connect is ready
+            while not sink.exists() or sink.read_text() != "one\ntwo\n":
+                assert "AuthorizationException" not in application.log()
+                await asyncio.sleep(0.2)  # sleeps: as above
