@@ -6,6 +6,7 @@ Invariant: no other output reaches stdout; an exception is returned as the resul
 
 import base64
 import json
+import logging
 import os
 import queue
 import sys
@@ -36,6 +37,7 @@ def serve(driver: Driver) -> None:
     """Answer calls until stdin ends."""
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
+    logging.basicConfig(format="%(asctime)s %(name)s %(message)s")
     calls: queue.Queue[str | None] = queue.Queue()
     threading.Thread(target=_read, args=(calls,), daemon=True).start()
     while True:
