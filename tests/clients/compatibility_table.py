@@ -16,7 +16,7 @@ END = "<!-- end of what is written by scripts/compatibility -->"
 
 
 class Outcome(NamedTuple):
-    """`verdict`: yes, no, "cannot" (the client lacks the feature, `reason` says why) or "not run"."""
+    """`verdict`: yes (`reason` may limit it), no, "cannot" (the client lacks it, `reason` says why) or "not run"."""
 
     verdict: str
     reason: str
@@ -51,9 +51,9 @@ def render(results: Results) -> str:
 
 
 def _cell(outcome: Outcome, client: str, notes: dict[str, int]) -> str:
-    if outcome.verdict == "cannot":
+    if outcome.reason and outcome.verdict != NOT_RUN.verdict:
         number = notes.setdefault(f"{client}: {outcome.reason}", len(notes) + 1)
-        return f"- ({number})"
+        return f"{outcome.verdict.replace('cannot', '-')} ({number})"
     return outcome.verdict
 
 
@@ -85,9 +85,8 @@ def read_results(text: str) -> Results:
         if row == VERSION_ROW:
             results.versions[client] = verdict.removeprefix("-")
         elif client in CLIENTS and row in keys:
-            number = verdict.removeprefix("- (").removesuffix(")")
-            outcome = Outcome(verdict, "") if number == verdict else Outcome("cannot", notes[number])
-            results.outcomes[client, keys[row]] = outcome
+            word, _, number = verdict.removesuffix(")").partition(" (")
+            results.outcomes[client, keys[row]] = Outcome(word.replace("-", "cannot"), notes[number] if number else "")
     return results
 
 

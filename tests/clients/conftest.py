@@ -217,7 +217,7 @@ def _outcome(report: pytest.TestReport) -> Outcome | None:
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
         reason = reason.removeprefix("Skipped: ")
         return Outcome("cannot" if reason.startswith("cannot: ") else "not run", reason.partition(": ")[2])
-    return Outcome("yes", "") if report.when == "call" else None
+    return Outcome("yes", str(dict(report.user_properties).get("note", ""))) if report.when == "call" else None
 
 
 RESULTS = Results()

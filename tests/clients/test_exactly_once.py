@@ -65,12 +65,6 @@ def kill_under_load(application, cluster, observer, output):
     pytest.fail(f"none of {KILLS_MAX} kills interrupted a transaction")
 
 
-def final_output(observer, topic, count):
-    wait_until(lambda: len(observer.read(topic)) >= count, "all input is processed", timeout_s=PATIENCE_S)
-    observer.wait_stable(topic)
-    return observer.read(topic)
-
-
 def test_streams_counts_every_word_once(java, cluster, observer, tmp_path, whole_again):
     for topic in ("lines", "counts"):
         observer.new_topic([1, 2, 3], topic)
@@ -90,9 +84,11 @@ def test_streams_counts_every_word_once(java, cluster, observer, tmp_path, whole
             kill_under_load(application, cluster, observer, "counts")
         assert 0 == producer.flush(PATIENCE_S)
         expected = Counter(" ".join(lines).split())
-        steps = defaultdict(list)
-        for message in final_output(observer, "counts", expected.total()):
-            steps[message.key().decode()].append(int.from_bytes(message.value()))
+        wait_until(lambda: len(observer.read("counts")) >= expected.total(), "all is counted", timeout_s=PATIENCE_S)
+        observer.wait_stable("counts")
+    steps = defaultdict(list)
+    for message in observer.read("counts"):
+        steps[message.key().decode()].append(int.from_bytes(message.value()))
     assert {word: [*range(1, count + 1)] for word, count in expected.items()} == steps
 
 

@@ -52,11 +52,13 @@ def test_what_was_not_run_keeps_what_an_earlier_run_has_seen(tmp_path):
     page = tmp_path / "page.md"
     page.write_text(f"{BEGIN}\n{END}\n")
     earlier = {("kcat", "topics"): Outcome("cannot", "has: nothing"), ("java", "topics"): Outcome("no", "")}
+    earlier["kcat", "seek"] = Outcome("yes", "only forward")
     write_page(page, Results({"java": "4.3.0", "kcat": "1.7.1"}, earlier))
     write_page(page, Results({"java": "4.4.0"}, {("java", "topics"): Outcome("yes", "")}))
     now = read_results(page.read_text())
     assert {"java": "4.4.0", "kcat": "1.7.1"} == {client: one for client, one in now.versions.items() if one}
     assert Outcome("cannot", "has: nothing") == now.outcomes["kcat", "topics"]
+    assert Outcome("yes", "only forward") == now.outcomes["kcat", "seek"]
     assert Outcome("yes", "") == now.outcomes["java", "topics"]
 
 

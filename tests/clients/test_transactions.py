@@ -4,14 +4,12 @@ A scenario is a context manager: it enters with a transaction open, and on exit 
 """
 
 import contextlib
-import itertools
 import threading
 import uuid
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.clients.conversation import ClientError
+from tests.clients.conversation import CALL_S, ClientError
 from tests.clients.observer import OFFSETS, PATIENCE_S, TRANSACTIONS
 from tests.clients.records import numbered, values
 from tests.clients.test_groups import Member, new_group
@@ -22,6 +20,12 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 NO_TIMEOUT_MS = 600_000
 TIMEOUT_MS = 8_000
 FENCED = r"(?i)fenced|old epoch|producer_?epoch"
+LOSES_REQUESTS = (
+    "a call never returns if its coordinator refuses the connection, with Apache Kafka too. It passes if the node is "
+    "back before the next call, or if the application replaces the producer"
+)
+"""kafka-python's sender drops the request that it was about to send."""
+HUNG_S = 20
 
 
 def in_both(numbers):
@@ -34,6 +38,7 @@ class Setup:
 
     def __init__(self, client, observer):
         self.client = client
+        self.call_s = CALL_S
         self.observer = observer
         self.coordinator = observer.leaders(TRANSACTIONS)[0]
         self.leaders = sorted({1, 2, 3} - {self.coordinator})
@@ -66,7 +71,7 @@ class Producer:
         return Producer(self._setup, self._transactional_id, self.topic, NO_TIMEOUT_MS)
 
     def call(self, name, **arguments):
-        self._setup.client.call(name, producer=self._name, **arguments)
+        self._setup.client.call(name, producer=self._name, timeout_s=self._setup.call_s, **arguments)
 
     def begin(self, numbers):
         """Open a transaction, and wait until the logs have these records: kcat does not report that."""
@@ -204,42 +209,65 @@ def test_a_reader_skips_aborted_records_and_waits_at_open_ones(name, client, cli
 
 @pytest.mark.feature("killed {role}")
 @pytest.mark.parametrize("role", ["coordinator", "leader"])
-def test_open_transactions_outlive_a_node(setup, cluster, role, whole_again):
+def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_again, record_property):
     with contextlib.ExitStack() as last, contextlib.ExitStack() as first:
         for scenario in (fencing, offsets, abort, commit):
             with contextlib.suppress(pytest.skip.Exception):  # its own row says that the client lacks it
                 first.enter_context(scenario(setup))
         last.enter_context(timeout(setup))
         cluster[setup.coordinator if role == "coordinator" else setup.leaders[0]].kill()
+        if name == "kafka-python":
+            record_property("note", LOSES_REQUESTS)
+            cluster.restart_dead()
+
+
+class Series:
+    """Transactions of ten records without a pause; every third is aborted."""
+
+    def __init__(self, producer):
+        self.producer = producer
+        self.committed = []
+        self.numbers = range(0)
+        self.is_commit = False
+
+    def run(self, until):
+        while not until():
+            self.numbers = range(self.numbers.stop, self.numbers.stop + 10)
+            self.is_commit = self.numbers.stop % 30 != 0
+            if self.is_commit:
+                self.producer.call("begin")
+                self.producer.finish(self.numbers)
+                self.committed += self.numbers
+            else:
+                self.producer.transact(self.numbers, commit=False)
+
+    def commit_five(self):
+        wanted = len(self.committed) + 50
+        self.run(until=lambda: len(self.committed) >= wanted)
 
 
 @pytest.mark.feature("series")
-def test_a_series_of_transactions_is_exact_although_a_node_is_killed(setup, cluster, whole_again):
+def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, cluster, whole_again, record_property):
     """The node is coordinator and leader at once, and fails at any step of a transaction."""
     setup.leaders[0] = setup.coordinator
-    producer, committed, stop = setup.new_producer(), [], threading.Event()
-
-    def run():
-        for count in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
-            numbers = range(10 * count, 10 * count + 10)
-            if count % 3 == 2:
-                producer.transact(numbers, commit=False)
-            else:
-                producer.call("begin")
-                producer.finish(numbers)
-                committed.extend(numbers)
-
-    def wait_for_commits():
-        wanted = len(committed) + 50
-        wait_until(lambda: running.done() or len(committed) >= wanted, "five more are committed", timeout_s=150)
-
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(run)
-        try:
-            wait_for_commits()
-            cluster[setup.coordinator].kill()
-            wait_for_commits()
-        finally:
-            stop.set()
-        running.result()
-    assert committed == setup.committed(producer.topic)
+    series, in_doubt = Series(setup.new_producer()), []
+    series.commit_five()
+    if name == "kafka-python":
+        record_property("note", LOSES_REQUESTS)
+        setup.call_s = HUNG_S
+    killer = threading.Timer(0.3, cluster[setup.coordinator].kill)
+    killer.start()
+    try:
+        series.run(until=killer.finished.is_set)
+        series.commit_five()
+    except ClientError:
+        if name != "kafka-python":
+            raise
+        in_doubt = [*series.numbers] if series.is_commit else []
+        setup.client, setup.call_s = clients.another(name), CALL_S
+        setup.observer.ends(TRANSACTIONS)  # waits for the next coordinator
+        series.producer = series.producer.successor()
+        series.commit_five()
+    finally:
+        killer.join()
+    assert setup.committed(series.producer.topic) in (series.committed, sorted(series.committed + in_doubt))
