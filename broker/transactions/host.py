@@ -46,6 +46,8 @@ RETRIABLE: Final = frozenset(
         ErrorCode.NETWORK_EXCEPTION,
     }
 )
+_FENCING: Final = frozenset({ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING})
+"""Fatal to clients, and wrong from a former coordinator, which lacks the producer's later epochs."""
 
 
 class TransactionHost(CoordinatorHost[TransactionShard]):
@@ -158,9 +160,12 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         asked: InitProducer | AddPartitions | EndTransaction | AwaitEnd | AbortTransaction,
     ) -> Transaction:
         name = asked.transactional_id
-        answer = self._shard_of(name).ask(name, lambda core, call, now: method(core, call, asked, now))
+        shard = self._shard_of(name)
+        answer = shard.ask(name, lambda core, call, now: method(core, call, asked, now))
         if isinstance(answer, asyncio.Future):
             answer = await answer
         if isinstance(answer, Transaction):
             return answer
-        raise RefusedError(answer.code, answer.message) if isinstance(answer, RefusedError) else not_coordinator()
+        if not isinstance(answer, RefusedError) or (answer.code in _FENCING and shard.replica.may_be_replaced):
+            raise not_coordinator()
+        raise RefusedError(answer.code, answer.message)

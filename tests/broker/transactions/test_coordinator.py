@@ -1,4 +1,4 @@
-"""The coordinator's core over a log in memory: what it answers when, and what the next coordinator finds."""
+"""The coordinator's core over a log in memory: what it answers when, and what the next one finds (T2, T3, T4)."""
 
 import itertools
 import random

@@ -204,6 +204,15 @@ async def test_a_former_coordinator_verifies_nothing(writer):
         check_verified(writer.replica(), writer.producer, verified)
 
 
+async def test_a_coordinator_that_may_be_replaced_fences_no_producer(writer, monkeypatch):
+    of_later_epoch = AddPartitions("w", writer.producer._replace(epoch=5), ())
+    with pytest.raises(RefusedError, match="is fenced"):
+        await writer.node.transactions.add_partitions(of_later_epoch)
+    monkeypatch.setattr("broker.replication.replica_role.ReplicaRole.may_be_replaced", True)
+    with pytest.raises(RefusedError, match="not the coordinator"):
+        await writer.node.transactions.add_partitions(of_later_epoch)
+
+
 async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer):
     await writer.send(b"a")
     await Writer(writer.cluster, writer.topic).start()
