@@ -70,7 +70,10 @@ class MetadataQuorum(Protocol):
         """
 
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
-        """Return when this node has applied `index`; raises TimeoutError, or OutcomeUnknown if the member stops."""
+        """Return when this node has applied `index`, and the loop has run what the state machine posted until then.
+
+        Raises TimeoutError, or OutcomeUnknown if the member stops.
+        """
 
     async def barrier(self, *, timeout_s: float) -> int:
         """Return when this leader has applied everything that was acknowledged before the call, with that index.

@@ -232,8 +232,11 @@ class ThreadedQuorum:
         return await self._await_answer(future, timeout_s, "not committed and applied")
 
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
-        if self.last_applied >= index:
-            return
+        if self.last_applied < index:
+            await self._wait_for_member(index, timeout_s)
+        await asyncio.sleep(0)  # the member's thread may be ahead of the calls that it has posted to this loop
+
+    async def _wait_for_member(self, index: int, timeout_s: float) -> None:
         future: asyncio.Future[None] = self._node_loop.create_future()
         heapq.heappush(self._waiting, (index, next(self._sequence), future))
         self._release_waiting()  # the member may have applied `index` just before this push

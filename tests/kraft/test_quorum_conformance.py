@@ -1,6 +1,8 @@
 """What every `MetadataQuorum` promises, asked of voters of 1, 3 and 5, and of an observer."""
 
 import asyncio
+import threading
+import time
 
 import pytest
 
@@ -97,6 +99,28 @@ async def test_waiting_for_an_index_ends_with_it_or_with_the_time(cluster):
     await leader.propose(b"one", timeout_s=30)
     await leader.propose(b"two", timeout_s=30)
     await asyncio.gather(*waits)
+
+
+@pytest.mark.parametrize("cluster", [1], indirect=True)
+async def test_a_wait_ends_after_what_the_state_machine_has_posted_to_the_loop(cluster):
+    """A node gets its images this way, and must apply a new ACL to the request after the one that added it."""
+    leader, observer = await cluster.leader(), observer_of(cluster)
+    await leader.propose(b"before", timeout_s=30)
+    await observer.wait_applied(leader.last_applied, timeout_s=30)
+    loop, posted, is_loop_held = asyncio.get_running_loop(), [], threading.Event()
+
+    def apply(_, command):
+        is_loop_held.wait(30)
+        loop.call_soon_threadsafe(posted.append, command)
+
+    cluster.machines[cluster.id_of(observer)].apply = apply
+    await leader.propose(b"command", timeout_s=30)
+    index, deadline_s = leader.last_applied, time.monotonic() + 30
+    is_loop_held.set()
+    while observer.last_applied < index and time.monotonic() < deadline_s:
+        time.sleep(0.001)  # noqa: ASYNC251 # sleeps: the loop must stand still while the other thread applies
+    await observer.wait_applied(index, timeout_s=30)
+    assert [b"command"] == posted
 
 
 @without_five

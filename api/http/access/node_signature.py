@@ -11,7 +11,7 @@ older than the other's: it tries again.
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import hmac
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -145,13 +145,8 @@ class NodeSignature:
 
     async def _wait_for(self, index: int) -> None:
         """Wait for a right that the client may have got a moment ago at the other node."""
-        try:
-            async with asyncio.timeout(ACCESS_WAIT_S):
-                await self._node.quorum.wait_applied(index, timeout_s=ACCESS_WAIT_S)
-                while self._node.image.applied_index < index:  # noqa: ASYNC110 - the loop observes the image next
-                    await asyncio.sleep(0)
-        except TimeoutError:
-            return
+        with contextlib.suppress(TimeoutError):
+            await self._node.quorum.wait_applied(index, timeout_s=ACCESS_WAIT_S)
 
 
 def _signature(
