@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from broker.event_log import logger
 from broker.replication.disk_suspicion import DiskSuspicion
 from broker.replication.divergence import NO_EPOCH
 from broker.replication.leader import FollowerState, PartitionLeader
@@ -57,6 +58,7 @@ class ReplicaRole:
         self._suspicion = DiskSuspicion()
         log.on_durable = self._on_synced
         log.on_damaged = partial(context.on_damage, self)  # also if the log itself finds the damage (S18)
+        log.on_repaired = self._on_repaired
 
     def __repr__(self) -> str:
         return f"Replica({self.name}, {'leader' if self._leader else 'follower'})"
@@ -250,6 +252,9 @@ class ReplicaRole:
             leader.on_change_unknown(partition_epoch=change.partition_epoch)
 
     # ---- progress
+
+    def _on_repaired(self, offset: int) -> None:
+        logger().warning("leader epoch of a batch repaired", log=self.name, offset=offset)
 
     def _on_synced(self) -> None:
         leader = self._leader

@@ -10,7 +10,8 @@ from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
-from logstore.segments.batch_walk import BrokenBatchError
+from logstore.segments.batch_walk import BrokenBatchError, intact_batch_at
+from logstore.segments.gaps import next_intact
 from logstore.storage import Storage, read_whole_file
 
 if TYPE_CHECKING:
@@ -71,6 +72,12 @@ class LeaderEpochs:
         """The epoch in which `offset` was or would be written."""
         index = bisect_right(self._entries, offset, key=lambda entry: entry.start_offset)
         return self._entries[index - 1].epoch if index else None
+
+    def covers(self, epoch: int, offset: int, end_offset: int) -> bool:
+        """Whether all offsets from `offset` to before `end_offset` belong to `epoch`."""
+        if self._entries and offset >= self._entries[-1].start_offset:  # every read asks, most of them at the end
+            return epoch == self._entries[-1].epoch
+        return epoch == self.epoch_for(offset) == self.epoch_for(end_offset - 1)
 
     def end_offset_for(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
         """(largest known epoch <= `epoch`, its end offset), as OffsetsForLeaderEpoch answers (KIP-101, KIP-279).
@@ -144,8 +151,8 @@ class EpochScan:
             return
         epoch, start_offset = self._due
         latest = self._epochs.latest if self._epochs.latest is not None else NO_EPOCH
-        if epoch > latest and following is not None and following < epoch:
-            epoch = max(following, latest)  # the batch's own epoch is wrong; at most the next batch's starts here
+        if epoch > latest and following is not None and latest <= following < epoch:
+            epoch = following  # the batch's own epoch is wrong; at most the next batch's starts here
         elif epoch < latest and (following is None or following >= latest):
             return
         if epoch > NO_EPOCH:
@@ -176,16 +183,23 @@ def _epochs_from_headers(segments: Sequence[Segment] | Segments, end_offset: int
     scan = EpochScan(epochs)
     due_offset = -1
     for segment in segments:
-        try:
-            for head in segment.heads(0, segment.base_offset):
-                if head.base_offset >= end_offset:
-                    scan.end()
-                    return epochs
-                # As in a follower: records that compaction removed at an epoch's start count as part of it (S5).
-                is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
-                scan.add(head.leader_epoch, due_offset if is_after_hole else head.base_offset)
-                due_offset = head.next_offset
-        except BrokenBatchError:
-            due_offset = -1
+        start: tuple[int, int] | None = (0, segment.base_offset)
+        while start is not None:
+            position, offset = start
+            try:
+                for head in segment.heads(position, offset):
+                    if head.base_offset >= end_offset:
+                        scan.end()
+                        return epochs
+                    # As in a follower: records that compaction removed at an epoch's start count as part of it (S5).
+                    is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
+                    scan.add(head.leader_epoch, due_offset if is_after_hole else head.base_offset)
+                    due_offset, position = head.next_offset, head.position
+                start = None
+            except BrokenBatchError as broken:
+                due_offset = -1
+                if intact_batch_at(segment.read_at, position, segment.size_bytes, offset) is not None:
+                    position = broken.position  # otherwise the last header had a wrong length or last offset
+                start = next_intact(segment.read_at, position, segment.size_bytes, offset)
     scan.end()
     return epochs

@@ -17,6 +17,7 @@ from crc32c import crc32c
 
 from logstore.files.disk import read_refusal
 from logstore.log.damage import mark_damaged, note_damage, note_missing_end
+from logstore.log.epoch_repair import repair_epochs
 from logstore.log_answers import DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from logstore.segments.batch_walk import BASE_OFFSET_BYTES, BATCH_LENGTH_MIN, LENGTH_END, BatchHead, BrokenBatchError
 from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch
@@ -86,28 +87,35 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
         position = _position(log, segment, offset)
     if position is None:
         return None
-    end = segment.size_bytes
-    for gap in segment.gaps:
-        if gap.position >= position:
-            end = min(end, gap.position)
+    end = _intact_end(segment, position)
     data_bytes = min(max(max_bytes, HEADER_BYTES), end - position)
     if reads_on and end - position - data_bytes > READ_AHEAD_MIN:
         ahead_bytes = min(max(data_bytes, READ_AHEAD_MIN), READ_AHEAD_MAX, end - position - data_bytes)
         segment.read_ahead(ahead_bytes, position + data_bytes)
     data = segment.read_at(data_bytes, position)
-    size_bytes, next_offset = _measure_batches(data, position, end, request, segment=segment)
+    size_bytes, next_offset, epoch = _measure_batches(data, position, end, request, segment=segment)
     if size_bytes == 0 and request.at_least_one:
         first_bytes = _announced_bytes(data)
         if first_bytes > len(data):
             data = segment.read_at(first_bytes, position)
             if len(data) < first_bytes:
                 raise BrokenBatchError(position, f"{len(data)} bytes of a batch of {first_bytes} can be read")
-            size_bytes, next_offset = _measure_batches(data, position, end, request, segment=segment)
+            size_bytes, next_offset, epoch = _measure_batches(data, position, end, request, segment=segment)
     if size_bytes == 0 or (size_bytes > max_bytes and not request.at_least_one):
         return LogSlice(b"", offset, offset)
+    if epoch is None or not log.leader_epochs.covers(epoch, offset, next_offset):
+        data = repair_epochs(log, segment, data, position=position, size_bytes=size_bytes)
     _remember_position(log, next_offset, segment, position + size_bytes)
     base_offset = int.from_bytes(data[:8], "big")
     return LogSlice(data if size_bytes == len(data) else memoryview(data)[:size_bytes], base_offset, next_offset)
+
+
+def _intact_end(segment: Segment, position: int) -> int:
+    """The position of the next gap from `position` on, or the segment's end."""
+    for gap in segment.gaps:
+        if gap.position >= position:
+            return min(segment.size_bytes, gap.position)
+    return segment.size_bytes
 
 
 def _known_position(log: LogState, segment: Segment, offset: int) -> int | None:
@@ -143,17 +151,21 @@ def _remember_position(log: LogState, next_offset: int, segment: Segment, positi
 
 def _measure_batches(
     data: bytes, position: int, end: int, request: ReadRequest, *, segment: Segment
-) -> tuple[int, int]:
-    """(bytes, next offset) of the whole batches in `data` that end below the upper offset; raises BrokenBatchError."""
+) -> tuple[int, int, int | None]:
+    """(bytes, next offset, leader epoch) of the whole batches in `data` that end below the upper offset.
+
+    The epoch is None unless all have the same. Raises BrokenBatchError.
+    """
     offset, upper_offset = request.offset, request.upper_offset
     check_crc, holes, end_offset = request.check_crc, segment.may_have_holes, segment.next_offset
     at = last_at = 0
     expected, is_after_hole = offset, False
+    last_epoch, has_one_epoch = 0, True
     data_bytes = len(data)
     unpack, view = _PREFIX.unpack_from, memoryview(data)
     while at + HEADER_BYTES <= data_bytes:
         prefix: _Prefix = unpack(data, at)
-        base_offset, length, _, magic, crc, _, last_delta = prefix
+        base_offset, length, epoch, magic, crc, _, last_delta = prefix
         size_bytes = LENGTH_END + length
         next_offset = base_offset + last_delta + 1
         if magic != 2 or length < BATCH_LENGTH_MIN or last_delta < 0 or position + at + size_bytes > end:
@@ -169,6 +181,8 @@ def _measure_batches(
             break
         if check_crc and crc32c(view[at + ATTRIBUTES_AT : at + size_bytes]) != crc:
             raise BrokenBatchError(position + at, "the CRC does not match the bytes")
+        if epoch != last_epoch:
+            last_epoch, has_one_epoch = epoch, at == 0
         last_at, is_after_hole = at, base_offset > expected
         at += size_bytes
         expected = next_offset
@@ -180,7 +194,7 @@ def _measure_batches(
             raise BrokenBatchError(
                 position + last_at, f"offsets up to {expected - 1}, and the next batch begins before"
             )
-    return at, expected
+    return at, expected, last_epoch if has_one_epoch else None
 
 
 def _announced_bytes(data: bytes) -> int:

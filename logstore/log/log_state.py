@@ -60,6 +60,7 @@ class LogState:
         "log_start_offset",
         "on_damaged",
         "on_durable",
+        "on_repaired",
         "partition",
         "positions",
         "producers",
@@ -112,6 +113,8 @@ class LogState:
         self.is_closed = False
         self.on_durable: Callable[[], object] | None = None
         self.on_damaged: Callable[[], object] | None = None
+        self.on_repaired: Callable[[int], object] | None = None
+        """Called with the base offset of a batch whose leader epoch was repaired."""
         self.positions: dict[int, tuple[int, int]] | None = None
         self.checkpointed_point: RecoveryPoint | None = recovery_point
         self._flusher = flusher

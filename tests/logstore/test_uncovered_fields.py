@@ -1,6 +1,7 @@
 """No CRC covers a batch's base offset and leader epoch: the next batches show a flipped bit (S5, S6, S12, S18)."""
 
 import contextlib
+import errno
 from dataclasses import replace
 
 import pytest
@@ -149,3 +150,66 @@ def test_s5_a_leader_epoch_that_seems_to_fall_moves_no_epochs_start(has_file):
     assert [(1, 0), (3, 3)] == list(log.leader_epochs.entries)
     end = EpochEnd(*log.leader_epochs.end_offset_for(1, log.log_end_offset))
     assert has_diverged(end, fetch_offset=5, last_fetched_epoch=1)
+
+
+def copy_of(leader, max_bytes):
+    """The bytes of a follower that copies the whole log."""
+    follower = Owner(SimulatedStorage()).open(leader.config).log(config=leader.config)
+    while follower.log_end_offset < leader.log_end_offset:
+        got = leader.read(follower.log_end_offset, max_bytes=max_bytes, upper_offset=leader.log_end_offset)
+        assert follower.append_replicated(bytearray(got.data), now_ms=0)
+    return stored(follower)
+
+
+def stored(log):
+    return b"".join(segment.read_at(segment.size_bytes, 0) for segment in log.segments)
+
+
+@pytest.mark.parametrize("max_bytes", [1, 2 * BATCH_BYTES, 1 << 20])
+@pytest.mark.parametrize("number", range(9))
+def test_s6_a_flipped_leader_epoch_is_repaired_before_a_follower_copies_it(number, max_bytes):
+    for bit in (0, 1, 2, 17, 31):
+        storage, path = a_log(9, checkpointed=9)
+        intact = bytes(storage.file(path).live)
+        flip(storage, path, number * BATCH_BYTES + 15 - bit // 8, bit=bit % 8)
+        _, leader = reopen(storage)
+        repaired = []
+        leader.on_repaired = repaired.append
+        assert intact == copy_of(leader, max_bytes) == stored(leader), bit
+        assert ([number], None) == (repaired, leader.damaged_from)
+
+
+@pytest.mark.parametrize("number", range(9))
+def test_no_leader_epoch_that_flipped_beyond_the_recovery_point_stops_a_follower(number):
+    for bit in (0, 1, 2, 17, 31):
+        storage, path = a_log(9, checkpointed=1)
+        flip(storage, path, number * BATCH_BYTES + 15 - bit // 8, bit=bit % 8)
+        _, leader = reopen(storage)
+        assert copy_of(leader, 1) == stored(leader), bit
+
+
+def test_s5_an_epoch_that_falls_below_the_previous_one_is_the_flipped_one():
+    storage, path = a_log(9, checkpointed=1)
+    flip(storage, path, 4 * BATCH_BYTES + 15, bit=1)
+    _, log = reopen(storage)
+    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+
+
+@pytest.mark.parametrize("position", [7, 11, 16, 26], ids=["base offset", "length", "magic", "last offset"])
+def test_s5_a_lost_history_of_epochs_is_read_again_past_a_broken_header(position):
+    storage, path = a_log(9, checkpointed=9)
+    storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
+    flip(storage, path, BATCH_BYTES + position, bit=2)
+    _, log = reopen(storage)
+    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
+def test_s19_readers_get_the_right_epoch_if_the_disk_refuses_the_repair(code):
+    storage, path = a_log(12, checkpointed=12)
+    intact = bytes(storage.file(path).live)
+    flip(storage, path, 7 * BATCH_BYTES + 13)
+    _, leader = reopen(storage)
+    storage.fail("pwrite", code)
+    assert intact == bytes(leader.read(0, max_bytes=1 << 20, upper_offset=12).data) != stored(leader)
+    assert (code == errno.EIO) == (leader.disk.failure is not None)
