@@ -42,6 +42,8 @@ MODULES: Final = (
     "api.kafka.order.request_order",
     "api.kafka.records.fetch",
     "api.kafka.records.produce",
+    "api.kafka.records.produce_destination",
+    "api.kafka.records.produce_series",
     "api.kafka.records.repeated_produce",
     "broker.async_purgatory",
     "broker.fetch_sessions",

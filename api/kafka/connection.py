@@ -57,6 +57,8 @@ if TYPE_CHECKING:
     from api.kafka.order.served_api import Answer, ServedApi
     from api.kafka.settings import KafkaSettings
 
+    AnyAnswer = Answer | bytes | PendingProduce
+
 PRODUCE: Final = SERVED[ApiKey.PRODUCE]
 WRITE_AT_BYTES: Final = 64 * 1024
 """An answer of this size is written before the next request is handled, to see whether the socket accepts it."""
@@ -205,8 +207,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         out: list[Buffer] = []
         try:
             while self._unhandled and self._may_handle(self._unhandled[0]):
-                frame = self._unhandled.popleft()
-                if self._handle(frame, out) >= WRITE_AT_BYTES:
+                if not self._handle_series(out) and self._handle(self._unhandled.popleft(), out) >= WRITE_AT_BYTES:
                     self._outgoing.write(out)
                     out = []
         except (DecodeError, NoAnswerError) as error:
@@ -240,6 +241,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
             and self._context.is_serving
         )
 
+    def _handle_series(self, out: list[Buffer]) -> bool:
+        """Handle the next requests together if they are repeated produces for one partition; returns whether so."""
+        frames = self._unhandled
+        if len(frames) < 2 or self._served.get(ApiKey.PRODUCE) is not PRODUCE or self.throttle.usage.is_active:
+            return False
+        began_s, count_max = perf_counter(), self._settings.pipelined_requests_max - len(self._pending)
+        answers = self._repeated.handle_series(PRODUCE, frames, began_s, count_max=count_max)
+        for answer in answers:
+            self._add_answer(frames.popleft().header, answer, began_s, out)
+        return bool(answers)
+
     def _handle(self, frame: RequestFrame, out: list[Buffer]) -> int:
         """Handle one request; returns the number of bytes that were added to `out`."""
         header, began_s = frame.header, perf_counter()
@@ -257,6 +269,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
             answer = api_versions.answer_unsupported_version(self)
         else:
             raise DecodeError(f"version {header.api_version} of API {header.api_key} is not served")
+        return self._add_answer(header, answer, began_s, out)
+
+    def _add_answer(self, header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]) -> int:
+        """Add the answer to `out` and return its size, or let it wait for its turn."""
         if isinstance(answer, PendingProduce):
             self._pending.append(answer)
         elif isinstance(answer, asyncio.Future):
@@ -272,7 +288,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return sum(map(len, buffers))
         return 0
 
-    def _answer(self, served: "ServedApi", frame: RequestFrame, began_s: float) -> "Answer | bytes | PendingProduce":
+    def _answer(self, served: "ServedApi", frame: RequestFrame, began_s: float) -> "AnyAnswer":
         if self.throttle.usage.is_active and not self.identity.is_node:
             return self._throttled_answer(served, frame)
         if served is not PRODUCE:

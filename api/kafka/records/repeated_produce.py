@@ -6,21 +6,22 @@ rights are not looked up, and its answer is made from bytes of which only the nu
 Invariant: client and log get what `produce.handle` would give them. So a known partition is forgotten with the image,
 the identity and the ACLs that it was found with (S7, S17), the records go through the same `Replica.append_now`, and
 everything unusual takes the usual way: a request that must wait for earlier ones (S14), several batches, a check in a
-thread, the first batch of a transaction.
+thread, the first batch of a transaction. Requests that arrive together are appended together (`ProduceSeries`).
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
-from struct import Struct
 from typing import TYPE_CHECKING, Final
 
-from api.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, weight_of_batch
+from api.batch_checks import LOOP_WEIGHT_MAX, weight_of_batch
 from api.kafka.context import Caller
 from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.order.served_api import ServedApi
 from api.kafka.records import produce
-from api.kafka.records.produced_transaction import transactional_producer
+from api.kafka.records.produce_destination import Destination
+from api.kafka.records.produce_series import ProduceSeries
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
@@ -28,40 +29,23 @@ from broker.transactions.transaction import HTTP_ID_PREFIX
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import Image, Topic
-from wire.codec import encode
-from wire.connection import RequestFrame, ServerConnection
+from wire.connection import RequestFrame
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.produce import (
-    VERSIONS,
     PartitionProduceData,
-    PartitionProduceResponse,
     ProduceRequest,
-    ProduceResponse,
     TopicProduceData,
-    TopicProduceResponse,
 )
-from wire.record_batch import HEADER_BYTES, LENGTH_END
 from wire.schema import Message
 
 if TYPE_CHECKING:
     from broker.access.identity import Identity
+    from metadata.image import Image
 
 DESTINATIONS_MAX: Final = 100
 """Partitions that one connection remembers, with less than 1 KiB each; the requests for others take the usual way."""
 TRANSACTIONAL_ID_LENGTH_MAX: Final = 200
-BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
-"""A thread checks larger batches."""
-NO_RECORDS_BYTES: Final = 4
-"""After the index of the only partition, a request without records has so many bytes: in flexible versions a length of
-one byte and three empty lists of tags, in others a length of four bytes."""
-TAGS_BYTES: Final = 3
-NO_TAGS: Final = bytes(TAGS_BYTES)
-OFFSETS_BYTES: Final = 24
-CORRELATION_ID_END: Final = 8
-
-_LENGTH: Final = Struct(">i")
 
 
 class NotRepeated:
@@ -69,58 +53,6 @@ class NotRepeated:
 
 
 NOT_REPEATED: Final = NotRepeated()
-
-
-class Destination:
-    """A partition as the requests of one client name it, and their answer without its numbers."""
-
-    __slots__ = (
-        "_after",
-        "_before",
-        "_pack",
-        "_size",
-        "acks",
-        "in_transaction",
-        "is_flexible",
-        "replica",
-        "request",
-        "timeout_ms",
-        "topic",
-        "version",
-    )
-
-    def __init__(self, version: int, request: ProduceRequest, topic: Topic, replica: Replica, timeout_ms: int) -> None:
-        """`request` has one partition and no records."""
-        self.version = version
-        self.is_flexible = VERSIONS.is_flexible(version)
-        self.request = request
-        self.acks = request.acks
-        self.in_transaction = request.transactional_id is not None
-        self.topic = topic
-        self.replica = replica
-        self.timeout_ms = timeout_ms
-        low, high = self._encoded(0), self._encoded(-1)
-        start = next(at for at in range(CORRELATION_ID_END, len(low)) if low[at] != high[at])
-        self._size = low[: CORRELATION_ID_END - _LENGTH.size]
-        self._before = low[CORRELATION_ID_END:start]
-        self._after = low[start + OFFSETS_BYTES :]
-        self._pack = Struct(f">{len(self._size)}si{len(self._before)}sqqq{len(self._after)}s").pack
-
-    def _encoded(self, number: int) -> bytes:
-        header = RequestHeader(produce.API_KEY, self.version, number)
-        return b"".join(ServerConnection.respond(header, self.response(number, number, number)))
-
-    def response(self, base_offset: int, timestamp_ms: int, log_start_offset: int) -> ProduceResponse:
-        (topic,) = self.request.topic_data
-        index = topic.partition_data[0].index
-        partition = PartitionProduceResponse(index, 0, base_offset, timestamp_ms, log_start_offset)
-        return ProduceResponse([TopicProduceResponse(topic.name, topic.topic_id, [partition])])
-
-    def encoded(self, correlation_id: int, base_offset: int, timestamp_ms: int, log_start_offset: int) -> bytes:
-        """The `response` as `ServerConnection.respond` encodes it."""
-        return self._pack(
-            self._size, correlation_id, self._before, base_offset, timestamp_ms, log_start_offset, self._after
-        )
 
 
 class PendingProduce(PendingAnswer):
@@ -169,14 +101,17 @@ class PendingProduce(PendingAnswer):
         return produce.refusal(self._caller, self.header, destination.request, completion, destination.topic)
 
 
-RepeatedAnswer = bytes | Message | PendingProduce | NotRepeated | None
-"""Encoded, a refusal, pending, none (acks=0), or not from here."""
+RepeatedAnswer = bytes | Message | PendingProduce | None
+"""Encoded, a refusal, pending, or none (acks=0)."""
 
 
 class RepeatedProduces:
     """The partitions to which one connection produces, by the bytes with which its requests name them."""
 
-    __slots__ = ("_by_name", "_identity", "_image", "_order", "_rights_changes", "_starts", "caller", "on_answer")
+    __slots__ = (
+        "_by_name", "_identity", "_image", "_order", "_rights_changes", "_single_count", "_starts", "caller",
+        "on_answer",
+    )  # fmt: skip
 
     def __init__(self, caller: Caller, order: RequestOrder, on_answer: Callable[[], None]) -> None:
         """`on_answer` is called when the future of a `PendingProduce` is done."""
@@ -189,52 +124,77 @@ class RepeatedProduces:
         self._image: Image | None = None
         self._identity: Identity | None = None
         self._rights_changes = 0
+        self._single_count = 0
+        """How many of the next requests were a series that is not appended; the sample has counted them."""
 
-    def handle(self, served: ServedApi, frame: RequestFrame, began_s: float) -> RepeatedAnswer:
+    def handle(self, served: ServedApi, frame: RequestFrame, began_s: float) -> RepeatedAnswer | NotRepeated:
         """Append the records and return the answer, or NOT_REPEATED with nothing done."""
-        if (recognised := self._recognise(frame)) is None:
+        is_sampled = self._single_count > 0
+        if is_sampled:
+            self._single_count -= 1
+        destination = self._recognise(frame)
+        if destination is None or (records := destination.batch_of(frame)) is None:
             return NOT_REPEATED
-        destination, records = recognised
-        acks, replica = destination.acks, destination.replica
+        is_due = not is_sampled and self.caller.record_checks.is_next_due(records)
+        if is_due and weight_of_batch(records) > LOOP_WEIGHT_MAX:
+            return NOT_REPEATED
         try:
-            checked = self._check_if_due(replica, records)
-            appended = replica.append_now(
-                records, acks=acks, checked=checked, in_transaction=destination.in_transaction
+            checked = None if is_sampled else self._check_if_due(destination.replica, records)
+            appended = destination.replica.append_now(
+                records, acks=destination.acks, checked=checked, in_transaction=destination.in_transaction
             )
         except (RefusedError, OutcomeUnknownError) as error:
             return produce.refusal(self.caller, frame.header, frame.request(), error, destination.topic)
+        return self._answer(served, frame.header, began_s, destination, appended)
+
+    def handle_series(
+        self, served: ServedApi, frames: deque[RequestFrame], began_s: float, *, count_max: int
+    ) -> list[RepeatedAnswer]:
+        """Append the first of two or more requests together, and return their answers; none with nothing written."""
+        destination = None if self._single_count else self._recognise(frames[0])
+        if destination is None or not destination.is_named_by(frames[1]):
+            return []
+        now_ms = self.caller.listener.context.node.machine.clock.wall_ms()
+        series = ProduceSeries(destination)
+        series.collect(frames, self.caller.record_checks, count_max=count_max, now_ms=now_ms)
+        headers = series.headers
+        try:
+            results = series.append(now_ms)
+        except OutcomeUnknownError as error:
+            return [produce.refusal(self.caller, one, destination.request, error, destination.topic) for one in headers]
+        if not results:
+            self._single_count = len(headers)
+        return [self._answer(served, headers[at], began_s, destination, one) for at, one in enumerate(results)]
+
+    def _answer(
+        self, served: ServedApi, header: RequestHeader, began_s: float, destination: Destination, appended: AppendResult
+    ) -> RepeatedAnswer:
+        acks, replica = destination.acks, destination.replica
         if acks == ACKS_NONE:
             return None
         if acks == ACKS_ALL and replica.high_watermark <= appended.last_offset:
-            pending = PendingProduce(frame.header, began_s, destination, appended, self)
+            pending = PendingProduce(header, began_s, destination, appended, self)
             self._order.add_append(pending.answer, served, destination.request)
             return pending
         return destination.encoded(
-            frame.header.correlation_id, appended.base_offset, appended.timestamp_ms, replica.log.log_start_offset
+            header.correlation_id, appended.base_offset, appended.timestamp_ms, replica.log.log_start_offset
         )
 
-    def _recognise(self, frame: RequestFrame) -> tuple[Destination, memoryview] | None:
-        """The request's destination and its batch; None if it must take the usual way."""
-        body, checks = frame.body, self.caller.record_checks
+    def _recognise(self, frame: RequestFrame) -> Destination | None:
+        """The request's destination; None if it must take the usual way."""
         for start in self._starts:
-            found = self._by_name.get(bytes(body[:start]))
+            found = self._by_name.get(bytes(frame.body[:start]))
             if found is None:
                 continue
             if (
-                found.version != frame.header.api_version
-                or checks.turn is not None
+                self.caller.record_checks.turn is not None
                 or self._order.has_changes
                 or not found.replica.is_leader
                 or found.replica.log.config.reads_records
                 or not self._is_current()
             ):
                 return None
-            records = _only_batch(body, start, is_flexible=found.is_flexible)
-            if records is None or (checks.is_next_due(records) and weight_of_batch(records) > LOOP_WEIGHT_MAX):
-                return None
-            if found.in_transaction and not _continues_transaction(found.replica, records):
-                return None
-            return found, records
+            return found
         return None
 
     def _check_if_due(self, replica: Replica, batch: memoryview) -> CheckedBatches | None:
@@ -267,7 +227,7 @@ class RepeatedProduces:
             return
         if (found := self._find(version, request)) is None:
             return
-        name = b"".join(encode(found.request, version))[:-NO_RECORDS_BYTES]
+        name = found.name
         if body[: len(name)] == name:
             self._by_name[name] = found
             self._starts = tuple({*self._starts, len(name)})
@@ -314,42 +274,3 @@ class RepeatedProduces:
         return authorizer.is_off or authorizer.may(
             self.caller.identity, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id, logs_refusal=False
         )
-
-
-def _continues_transaction(replica: Replica, batch: memoryview) -> bool:
-    producer = transactional_producer(batch)
-    try:
-        return producer is not None and replica.log.has_open_transaction(producer.producer_id, producer.epoch)
-    except RefusedError:
-        return False
-
-
-def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryview | None:
-    """The records whose length is at `start`; None unless they are one whole batch that the loop can check."""
-    if is_flexible:
-        size_bytes, start = _compact_size(body, start)
-        end = start + size_bytes
-        if body[end : end + TAGS_BYTES] != NO_TAGS:
-            return None
-    else:
-        if len(body) < start + _LENGTH.size:
-            return None
-        (size_bytes,) = _LENGTH.unpack_from(body, start)
-        start += _LENGTH.size
-        end = start + size_bytes
-    if not HEADER_BYTES <= size_bytes <= BATCH_BYTES_MAX or end > len(body):
-        return None
-    records = body[start:end]
-    return records if _LENGTH.unpack_from(records, LENGTH_END - _LENGTH.size)[0] == size_bytes - LENGTH_END else None
-
-
-def _compact_size(body: memoryview, start: int) -> tuple[int, int]:
-    """The length of compact bytes and where they begin; (-1, ...) if there are none, or the length is no valid one."""
-    value = shift = 0
-    for at in range(start, min(start + 5, len(body))):
-        byte = body[at]
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value - 1, at + 1
-        shift += 7
-    return -1, start

@@ -1,9 +1,11 @@
 """Requests that repeat an earlier one of their connection, except for the records: quicker, and otherwise the same."""
 
+import errno
 import random
 import struct
 import threading
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 from msgspec import structs
@@ -15,6 +17,7 @@ from broker.access.identity import Identity
 from broker.clock import SystemClock
 from broker.replication.replica import Replica
 from logstore.log.log_sync import LogSync
+from logstore.segments.segment import Segment
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.requests import SetAccessControlRequest
@@ -28,7 +31,7 @@ from wire.messages import ApiKey
 from wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from wire.record_batch import Compression, read_header
+from wire.record_batch import Compression, read_header, rebuild_batch
 
 WAYS = Counter()
 
@@ -41,10 +44,18 @@ class Counting(RepeatedProduces):
         WAYS["usual" if isinstance(answer, NotRepeated) else "short"] += 1
         return answer
 
+    def handle_series(self, *of, **limits):
+        answers = super().handle_series(*of, **limits)
+        WAYS["in a series"] += len(answers)
+        return answers
+
 
 class Forgetful(RepeatedProduces):
     def handle(self, *_):
         return NOT_REPEATED
+
+    def handle_series(self, *_, **__):
+        return []
 
 
 @pytest.fixture(autouse=True)
@@ -78,9 +89,10 @@ class Script:
         """Each with whether it has an answer."""
         wire = ClientConnection("a client")
         made = []
-        for _ in range(count):
-            version, acks = self.random.choice((13, 13, 13, 12, 9, 8, 7, 5)), self.random.choice((-1, 1, 1, 0))
-            partition = self.random.choice((0, 0, 0, 1))
+        for number in range(count):
+            if not number or self.random.random() < 0.3:  # the others may make a series
+                version, acks = self.random.choice((13, 13, 13, 12, 9, 8, 7, 5)), self.random.choice((-1, 1, 1, 0))
+                partition = self.random.choice((0, 0, 0, 1))
             if acks == 0:  # an error would close the connection
                 records = batch(bytes(self.random.randrange(200)))
             else:
@@ -151,7 +163,7 @@ async def test_client_and_log_get_the_same_bytes_as_without_the_short_way(cluste
         logs = [cluster.nodes[0].node.replica(topic.topic_id, partition).log for partition in range(2)]
         results.append((received, [log.segments.active.read_at(log.size_bytes, 0) for log in logs]))
         assert all(log.size_bytes for log in logs)
-    assert WAYS["short"] > 100, WAYS
+    assert min(WAYS["short"], WAYS["in a series"]) > 50, WAYS
     assert results[0] == results[1]
 
 
@@ -243,6 +255,88 @@ async def test_a_request_that_ends_too_early_is_not_appended(cluster, client):
     assert 3 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
 
 
+# -- series ----------------------------------------------------------------------------------------------------------
+
+
+def send_together(client: RawClient, requests: list[ProduceRequest]) -> None:
+    """In one packet."""
+    client.writer.write(b"".join(piece for one in requests for piece in client._wire.send(ApiKey.PRODUCE, 13, one)[1]))
+
+
+async def outcomes(client: RawClient, requests: list[ProduceRequest]) -> list[int | str]:
+    """The base offset or the error of each request."""
+    send_together(client, requests)
+    answers = [produced(await client.answer()) for _ in requests]
+    return [ErrorCode(one.error_code).name if one.error_code else one.base_offset for one in answers]
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+async def test_requests_that_arrive_together_are_one_write_and_each_counts(cluster, client, monkeypatch, acks):
+    topic = await cluster.create("t")
+    replica = cluster.nodes[0].node.replica(topic.topic_id, 0)
+    await known(client, produce(topic.topic_id, b"v", acks=acks))
+    writes, append = [], Segment.append
+    monkeypatch.setattr(Segment, "append", lambda *of, **more: writes.append(append(*of, **more)))
+    requests = [produce(topic.topic_id, *[b"v"] * count, acks=acks) for count in (1, 3, 2, 1)]
+    assert [3, 4, 7, 9] == await outcomes(client, requests)
+    assert (1, 7, 10) == (len(writes), replica.counts.produces, replica.counts.messages_in)
+
+
+async def test_s13_repeated_batches_in_a_series_are_written_once(cluster, client):
+    topic = await cluster.create("t")
+    await known(client, produce(topic.topic_id, b"v"))
+
+    def sent(*sequences):
+        batches = [batch(b"v", producer_id=5, producer_epoch=0, base_sequence=one) for one in sequences]
+        return outcomes(client, [produce(topic.topic_id, records=one) for one in batches])
+
+    assert [3, 4, 5] == await sent(0, 1, 2)
+    assert [4, 5] == await sent(1, 2)
+    assert [5, 6, 6, "OUT_OF_ORDER_SEQUENCE_NUMBER", 7] == await sent(2, 3, 3, 9, 4)
+    assert 8 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+
+
+async def test_a_refused_series_does_not_hide_an_unreadable_one_of_the_first_batches(cluster, client):
+    topic = await cluster.create("t")
+    good = produce(topic.topic_id, b"v")
+    await known(client, good)
+    early = produce(topic.topic_id, records=batch(b"v", producer_id=5, producer_epoch=0, base_sequence=9))
+    header = read_header(batch(b"v"))
+    numbers = {"attributes": 0, "base_timestamp": NOW_MS, "max_timestamp": NOW_MS, "record_count": 1}
+    unreadable = produce(topic.topic_id, records=bytes(rebuild_batch(header, b"no record", **numbers)))
+    found = await outcomes(client, [good, early, good, good, good, unreadable, good])
+    assert [3, "OUT_OF_ORDER_SEQUENCE_NUMBER", 4, 5, 6, "INVALID_RECORD", 7] == found
+
+
+async def test_t1_a_series_takes_no_transactional_batch_without_a_transactional_id(cluster, client):
+    topic = await cluster.create("t")
+    good = produce(topic.topic_id, b"v")
+    await known(client, good)
+    records = batch(b"v", producer_id=5, producer_epoch=0, base_sequence=0, is_transactional=True)
+    assert [3, "INVALID_RECORD"] == await outcomes(client, [good, produce(topic.topic_id, records=records)])
+
+
+async def test_s15_a_disk_that_fails_in_a_series_leaves_all_of_it_in_doubt(cluster, client, monkeypatch):
+    topic = await cluster.create("t")
+    request = produce(topic.topic_id, b"v")
+    await known(client, request)
+    monkeypatch.setattr(Segment, "append", Mock(side_effect=OSError(errno.EIO, "broken")))
+    send_together(client, [request] * 3)
+    for _ in range(3):
+        assert "may or may not be kept" in produced(await client.answer()).error_message
+    assert 1 == Segment.append.call_count
+
+
+async def test_a_series_keeps_the_size_of_segments(cluster, client):
+    topic = await cluster.create("t", segment_bytes=str(1 << 16))
+    request = produce(topic.topic_id, bytes(2000), acks=1)
+    await known(client, request)
+    assert list(range(3, 63)) == await outcomes(client, [request] * 60)
+    assert WAYS["in a series"]
+    segments = cluster.nodes[0].node.replica(topic.topic_id, 0).log.segments
+    assert all(1 << 15 < one.size_bytes <= 1 << 16 for one in list(segments)[:-1])
+
+
 # -- acks=all --------------------------------------------------------------------------------------------------------
 
 
@@ -275,6 +369,21 @@ async def test_s2_an_answer_waits_until_the_records_are_synced(cluster, client, 
     finally:
         release.set()
     assert [3, 4, 5] == [produced(await client.answer()).base_offset for _ in range(3)]
+
+
+async def test_s2_a_series_waits_for_its_sync_and_within_the_limit_of_pipelining(cluster, client, held_disk):
+    topic = await cluster.create("t")
+    request, limit = produce(topic.topic_id, b"v"), cluster.context.settings.pipelined_requests_max
+    await known(client, request)
+    release = held_disk()
+    try:
+        send_together(client, [request] * (limit + 5))
+        replica = cluster.nodes[0].node.replica(topic.topic_id, 0)
+        await until(lambda: replica.log.log_end_offset > 3)
+        assert (3 + limit, b"") == (replica.log.log_end_offset, bytes(client.reader._buffer))
+    finally:
+        release.set()
+    assert list(range(3, limit + 8)) == [produced(await client.answer()).base_offset for _ in range(limit + 5)]
 
 
 async def test_a_large_request_that_is_in_the_log_takes_no_memory_behind_one_that_waits(cluster, client, held_disk):

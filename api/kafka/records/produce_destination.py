@@ -1,0 +1,140 @@
+"""The bytes of repeated Produce requests for one partition: where their records are, and their prepared answer."""
+
+from struct import Struct
+from typing import Final
+
+from api.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES
+from api.kafka.records import produce
+from api.kafka.records.produced_transaction import transactional_producer
+from broker.replication.replica import Replica
+from metadata.image import Topic
+from wire.codec import encode
+from wire.connection import RequestFrame, ServerConnection
+from wire.errors import RefusedError
+from wire.messages.headers import RequestHeader
+from wire.messages.produce import (
+    VERSIONS,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceResponse,
+)
+from wire.record_batch import HEADER_BYTES, LENGTH_END
+
+BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
+"""A thread checks larger batches."""
+NO_RECORDS_BYTES: Final = 4
+"""After the index of the only partition, a request without records has so many bytes: in flexible versions a length of
+one byte and three empty lists of tags, in others a length of four bytes."""
+TAGS_BYTES: Final = 3
+NO_TAGS: Final = bytes(TAGS_BYTES)
+OFFSETS_BYTES: Final = 24
+CORRELATION_ID_END: Final = 8
+
+_LENGTH: Final = Struct(">i")
+
+
+class Destination:
+    """A partition as the requests of one client name it, and their answer without its numbers."""
+
+    __slots__ = (
+        "_after",
+        "_before",
+        "_pack",
+        "_size",
+        "acks",
+        "in_transaction",
+        "is_flexible",
+        "name",
+        "replica",
+        "request",
+        "timeout_ms",
+        "topic",
+        "version",
+    )
+
+    def __init__(self, version: int, request: ProduceRequest, topic: Topic, replica: Replica, timeout_ms: int) -> None:
+        """`request` has one partition and no records."""
+        self.version = version
+        self.is_flexible = VERSIONS.is_flexible(version)
+        self.request = request
+        self.name = b"".join(encode(request, version))[:-NO_RECORDS_BYTES]
+        """The bytes of such a request before its records."""
+        self.acks = request.acks
+        self.in_transaction = request.transactional_id is not None
+        self.topic = topic
+        self.replica = replica
+        self.timeout_ms = timeout_ms
+        low, high = self._encoded(0), self._encoded(-1)
+        start = next(at for at in range(CORRELATION_ID_END, len(low)) if low[at] != high[at])
+        self._size = low[: CORRELATION_ID_END - _LENGTH.size]
+        self._before = low[CORRELATION_ID_END:start]
+        self._after = low[start + OFFSETS_BYTES :]
+        self._pack = Struct(f">{len(self._size)}si{len(self._before)}sqqq{len(self._after)}s").pack
+
+    def is_named_by(self, frame: RequestFrame) -> bool:
+        return frame.header.api_key == produce.API_KEY and bytes(frame.body[: len(self.name)]) == self.name
+
+    def batch_of(self, frame: RequestFrame) -> memoryview | None:
+        """The records of a request that begins with `name`; None unless they are one batch for the short way."""
+        if frame.header.api_version != self.version:
+            return None
+        records = _only_batch(frame.body, len(self.name), is_flexible=self.is_flexible)
+        if records is None or (self.in_transaction and not _continues_transaction(self.replica, records)):
+            return None
+        return records
+
+    def _encoded(self, number: int) -> bytes:
+        header = RequestHeader(produce.API_KEY, self.version, number)
+        return b"".join(ServerConnection.respond(header, self.response(number, number, number)))
+
+    def response(self, base_offset: int, timestamp_ms: int, log_start_offset: int) -> ProduceResponse:
+        (topic,) = self.request.topic_data
+        index = topic.partition_data[0].index
+        partition = PartitionProduceResponse(index, 0, base_offset, timestamp_ms, log_start_offset)
+        return ProduceResponse([TopicProduceResponse(topic.name, topic.topic_id, [partition])])
+
+    def encoded(self, correlation_id: int, base_offset: int, timestamp_ms: int, log_start_offset: int) -> bytes:
+        """The `response` as `ServerConnection.respond` encodes it."""
+        return self._pack(
+            self._size, correlation_id, self._before, base_offset, timestamp_ms, log_start_offset, self._after
+        )
+
+
+def _continues_transaction(replica: Replica, batch: memoryview) -> bool:
+    producer = transactional_producer(batch)
+    try:
+        return producer is not None and replica.log.has_open_transaction(producer.producer_id, producer.epoch)
+    except RefusedError:
+        return False
+
+
+def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryview | None:
+    """The records whose length is at `start`; None unless they are one whole batch that the loop can check."""
+    if is_flexible:
+        size_bytes, start = _compact_size(body, start)
+        end = start + size_bytes
+        if body[end : end + TAGS_BYTES] != NO_TAGS:
+            return None
+    else:
+        if len(body) < start + _LENGTH.size:
+            return None
+        (size_bytes,) = _LENGTH.unpack_from(body, start)
+        start += _LENGTH.size
+        end = start + size_bytes
+    if not HEADER_BYTES <= size_bytes <= BATCH_BYTES_MAX or end > len(body):
+        return None
+    records = body[start:end]
+    return records if _LENGTH.unpack_from(records, LENGTH_END - _LENGTH.size)[0] == size_bytes - LENGTH_END else None
+
+
+def _compact_size(body: memoryview, start: int) -> tuple[int, int]:
+    """The length of compact bytes and where they begin; (-1, ...) if there are none, or the length is no valid one."""
+    value = shift = 0
+    for at in range(start, min(start + 5, len(body))):
+        byte = body[at]
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return value - 1, at + 1
+        shift += 7
+    return -1, start

@@ -1,0 +1,88 @@
+"""Repeated Produce requests for one partition that have arrived together: one append, so one write, for all.
+
+A series never waits for more requests. It is appended whole or not at all. If the log refuses one of its batches, or
+has it already, nothing is written, and each request is then handled alone and gets its own outcome (S13, S15).
+"""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from api.batch_checks import LOOP_WEIGHT_MAX, BatchSample, weight_of_batch
+from api.kafka.records.produce_destination import Destination
+from logstore.append_rules import check_append
+from logstore.log_answers import AppendResult
+from wire.connection import RequestFrame
+from wire.errors import RefusedError
+
+if TYPE_CHECKING:
+    from wire.messages.headers import RequestHeader
+
+SERIES_BYTES_MAX: Final = 256 * 1024
+"""The batches are copied into one buffer; for larger ones that costs more than a write for each."""
+SEGMENT_SHARE: Final = 8
+"""A series is never split between segments, so it takes at most this fraction of one."""
+
+
+class ProduceSeries:
+    """The requests of one series, in their order."""
+
+    __slots__ = ("_batches", "_destination", "headers")
+
+    def __init__(self, destination: Destination) -> None:
+        self._destination = destination
+        self._batches: list[memoryview] = []
+        self.headers: list[RequestHeader] = []
+
+    def collect(self, frames: Iterable[RequestFrame], sample: BatchSample, *, count_max: int, now_ms: int) -> None:
+        """Take the leading requests that are for the destination; `sample` counts their batches."""
+        destination = self._destination
+        bytes_left = min(SERIES_BYTES_MAX, destination.replica.log.config.segment_bytes // SEGMENT_SHARE)
+        for frame in frames:
+            bytes_left -= frame.size_bytes
+            if bytes_left < 0 or len(self.headers) >= count_max or not destination.is_named_by(frame):
+                return
+            if (batch := destination.batch_of(frame)) is None:
+                return
+            if sample.is_next_due(batch) and not self._is_readable(batch, now_ms):
+                return
+            sample.is_due(batch)
+            self._batches.append(batch)
+            self.headers.append(frame.header)
+
+    def _is_readable(self, batch: memoryview, now_ms: int) -> bool:
+        """Whether the loop can read all records quickly, and finds no fault."""
+        if weight_of_batch(batch) > LOOP_WEIGHT_MAX:
+            return False
+        try:
+            config = self._destination.replica.log.config
+            return check_append(batch, config, now_ms=now_ms, reads_all=True).fault is None
+        except RefusedError:
+            return False
+
+    def append(self, now_ms: int) -> list[AppendResult]:
+        """Append all batches and return the result of each; none if nothing is written.
+
+        Raises OutcomeUnknownError if the disk fails while writing.
+        """
+        if len(self._batches) < 2:
+            return []
+        destination, replica = self._destination, self._destination.replica
+        buffer = bytearray().join(self._batches)
+        try:
+            checked = check_append(buffer, replica.log.config, now_ms=now_ms)
+            if checked.fault is not None:
+                return []
+            whole = replica.append_now(
+                buffer, acks=destination.acks, checked=checked, in_transaction=destination.in_transaction
+            )
+        except RefusedError:
+            return []
+        if whole.is_duplicate:
+            return []
+        replica.counts.produces += len(checked.batches) - 1
+        results: list[AppendResult] = []
+        offset, timestamp_ms = whole.base_offset, whole.timestamp_ms
+        for batch in checked.batches:
+            results.append(AppendResult(offset, offset + batch.last_offset_delta, batch.size_bytes, timestamp_ms))
+            offset += batch.record_count
+        return results
