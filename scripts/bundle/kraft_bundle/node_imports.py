@@ -14,13 +14,25 @@ def import_node() -> None:
     """Import `api.server`, which imports everything except the HTTP API."""
     put_packages_first()
     compiled_modules.use(packages_folder())
-    sys.modules.setdefault("rich", None)  # type: ignore[arg-type]  # structlog would import it, for coloured tracebacks
     gc.disable()  # little of what an import creates can be collected
+    _import_without("structlog", ["rich", "greenlet"])  # for coloured tracebacks, and contexts of greenlets
+    _import_without("pysyncobj", ["cryptography"])  # 6 MiB, for a transport that Kraft replaces
     import api.server  # noqa: F401, PLC0415 - only importable once the path is set
 
     gc.freeze()
     gc.enable()
     _keep_large_buffers()
+
+
+def _import_without(library: str, optional: list[str]) -> None:
+    """Import a library as if these packages, which it would import too, were not installed."""
+    hidden = [name for name in optional if name not in sys.modules]
+    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]  # None makes the import fail
+    try:
+        __import__(library)
+    finally:
+        for name in hidden:
+            del sys.modules[name]
 
 
 def _keep_large_buffers() -> None:
