@@ -1,23 +1,32 @@
-/* What append.py compares with: the same work for a record batch, in C.
+/* What append.py and peers compare with: the same work for a record batch, in C.
  *
  *   reference append memory|socket BATCH_BYTES COUNT PATH   for each batch: receive it (a copy from memory, or from file
  *                        descriptor 0), check its CRC32C, stamp offset and leader epoch, pwrite it. Prints nanoseconds.
  *   reference feed BATCH_BYTES COUNT    writes the batch to file descriptor 1 again and again: the sender for both sides.
+ *   reference serve PORT PATH   a server on 127.0.0.1 for one connection at a time. A request is a length of four bytes
+ *                        and a batch, which it appends as above and answers with four zeros. The length 0 asks for the
+ *                        first MiB of the file.
  *
- * Both read the batch itself from the file named by BATCH in the environment.
+ * append and feed read the batch itself from the file named by BATCH in the environment.
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
 #define CRC_AT 17
 #define COVERED_FROM 21
+#define MIB (1 << 20)
+#define KEPT_BYTES (256 * MIB) /* then the server shortens its file, as retention does for the others */
 #define STREAM 1360 /* bytes of each of three CRCs that run at once: 3 x 1360 x 4 is about 16 KiB */
 
 #if defined(__SSE4_2__)
@@ -109,14 +118,49 @@ static void fail(const char *what)
     exit(1);
 }
 
-static void receive_fully(int from, uint8_t *buffer, size_t size)
+/* Returns 0 if the stream ends before. */
+static int receive(int from, uint8_t *buffer, size_t size)
 {
     for (size_t filled = 0; filled < size;) {
         ssize_t got = read(from, buffer + filled, size - filled);
         if (got <= 0)
-            fail("read");
+            return 0;
         filled += (size_t)got;
     }
+    return 1;
+}
+
+static void receive_fully(int from, uint8_t *buffer, size_t size)
+{
+    if (!receive(from, buffer, size))
+        fail("read");
+}
+
+/* Returns 0 if the receiver has closed. */
+static int send_fully(int to, const uint8_t *bytes, size_t size)
+{
+    for (size_t sent = 0; sent < size;) {
+        ssize_t wrote = write(to, bytes + sent, size - sent);
+        if (wrote < 0)
+            return 0;
+        sent += (size_t)wrote;
+    }
+    return 1;
+}
+
+/* Checks, stamps and writes a batch; returns the next offset. */
+static uint64_t store(int file, uint8_t *batch, size_t size, uint64_t offset, uint64_t position)
+{
+    size_t length = read_32(batch + 8) + 12u;
+    if (length != size || batch[16] != 2 || crc32c(batch + COVERED_FROM, size - COVERED_FROM) != read_32(batch + CRC_AT)) {
+        fprintf(stderr, "reference: a broken batch\n");
+        exit(1);
+    }
+    write_bytes(batch, offset, 8);
+    write_bytes(batch + 12, 1, 4);
+    if (pwrite(file, batch, size, (off_t)position) != (ssize_t)size)
+        fail("pwrite");
+    return offset + read_32(batch + 57);
 }
 
 static void append(const uint8_t *batch, size_t size, long count, const char *path, int from_socket)
@@ -133,17 +177,7 @@ static void append(const uint8_t *batch, size_t size, long count, const char *pa
             receive_fully(0, buffer, size);
         else
             memcpy(buffer, batch, size);
-        size_t length = read_32(buffer + 8) + 12u;
-        if (length != size || buffer[16] != 2 || crc32c(buffer + COVERED_FROM, size - COVERED_FROM) != read_32(buffer + CRC_AT)) {
-            fprintf(stderr, "reference: a broken batch\n");
-            exit(1);
-        }
-        uint32_t records = read_32(buffer + 57);
-        write_bytes(buffer, offset, 8);
-        write_bytes(buffer + 12, 1, 4);
-        if (pwrite(file, buffer, size, (off_t)position) != (ssize_t)size)
-            fail("pwrite");
-        offset += records;
+        offset = store(file, buffer, size, offset, position);
         position += size;
     }
     clock_gettime(CLOCK_MONOTONIC, &ended);
@@ -154,19 +188,46 @@ static void append(const uint8_t *batch, size_t size, long count, const char *pa
 static void feed(const uint8_t *batch, size_t size, long count)
 {
     for (long number = 0; number < count; number++)
-        for (size_t sent = 0; sent < size;) {
-            ssize_t wrote = write(1, batch + sent, size - sent);
-            if (wrote < 0)
-                exit(0); /* the receiver has had enough */
-            sent += (size_t)wrote;
+        if (!send_fully(1, batch, size))
+            return; /* the receiver has had enough */
+}
+
+static void serve(int port, const char *path)
+{
+    static uint8_t buffer[MIB], answer[4];
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    int on = 1, listener = socket(AF_INET, SOCK_STREAM, 0), file = open(path, O_RDWR | O_CREAT | O_TRUNC, 0644);
+    if (file < 0 || bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 8))
+        fail("serve");
+    signal(SIGPIPE, SIG_IGN);
+    uint64_t offset = 0, position = 0;
+    for (int client; (client = accept(listener, NULL, NULL)) >= 0; close(client)) {
+        setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+        for (size_t size; receive(client, buffer, 4) && (size = read_32(buffer)) <= MIB && receive(client, buffer, size);) {
+            if (!size) {
+                if (pread(file, buffer, MIB, 0) != MIB)
+                    fail("pread");
+                send_fully(client, buffer, MIB);
+                continue;
+            }
+            if (position >= KEPT_BYTES && ftruncate(file, position = MIB))
+                fail("ftruncate");
+            offset = store(file, buffer, size, offset, position);
+            position += size;
+            send_fully(client, answer, sizeof answer);
         }
+    }
+    fail("accept");
 }
 
 int main(int count, char **words)
 {
+    fill_tables();
+    if (count == 4 && !strcmp(words[1], "serve"))
+        serve(atoi(words[2]), words[3]);
     int feeds = count == 4 && !strcmp(words[1], "feed");
     if (!feeds && count != 6) {
-        fprintf(stderr, "usage: reference append memory|socket BATCH_BYTES COUNT PATH | feed BATCH_BYTES COUNT\n");
+        fprintf(stderr, "usage: reference append memory|socket BATCH_BYTES COUNT PATH | feed BATCH_BYTES COUNT | serve PORT PATH\n");
         return 2;
     }
     size_t size = (size_t)atol(words[feeds ? 2 : 3]);
@@ -175,7 +236,6 @@ int main(int count, char **words)
     if (file < 0 || !batch)
         fail("BATCH");
     receive_fully(file, batch, size);
-    fill_tables();
     if (feeds)
         feed(batch, size, atol(words[3]));
     else

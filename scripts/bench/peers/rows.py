@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.peers import kafka_loads, kafka_servers, nats, rabbitmq, redis
+from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, nats, rabbitmq, redis
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import NEVER, batch_of, create_topic
 from scripts.bench.peers.processes import AbsentError, Server
@@ -18,7 +18,12 @@ IN_FLIGHT: Final = 5
 BACKLOG: Final = 100_000
 """Records of 1 KiB that are read."""
 Starter = Callable[[Path], AbstractContextManager[Server]]
-OTHERS: Final[Mapping[str, Starter]] = {"NATS": nats.nats, "Redis": redis.redis, "RabbitMQ": rabbitmq.rabbitmq}
+OTHERS: Final[Mapping[str, Starter]] = {
+    "NATS": nats.nats,
+    "Redis": redis.redis,
+    "RabbitMQ": rabbitmq.rabbitmq,
+    "C loop": c_loop.c_loop,
+}
 
 
 class Servers:
@@ -80,6 +85,9 @@ def small_batches(servers: Servers) -> Row:
     size = 16 * KIB
     batch = batch_of(16, KIB - 8)
     sides = _produced(servers, batch, records=1, in_flight=IN_FLIGHT, acks=1, unit=size, flushes=NEVER)
+    for server in servers.others("C loop"):
+        load = partial(c_loop.write, server, batch, records=1, in_flight=IN_FLIGHT)
+        sides.append(Side(server=server, run=_per_s(load, size)))
     return Row(title="write, requests of 16 KiB, `acks=1`", unit="MB/s", sides=sides)
 
 
@@ -134,7 +142,11 @@ def library_reads(servers: Servers) -> Row:
 
 
 def writes(servers: Servers) -> Row:
-    sides = _produced(servers, batch_of(100, KIB), records=100, in_flight=IN_FLIGHT, acks=1, unit=None, flushes=NEVER)
+    batch = batch_of(100, KIB)
+    sides = _produced(servers, batch, records=100, in_flight=IN_FLIGHT, acks=1, unit=None, flushes=NEVER)
+    for server in servers.others("C loop"):
+        load = partial(c_loop.write, server, batch, records=100, in_flight=IN_FLIGHT)
+        sides.append(Side(server=server, run=_per_s(load)))
     for server in servers.others("NATS"):
         load = partial(nats.publish, server, nats.create_stream(server, "writes"), KIB)
         sides.append(Side(server=server, run=_per_s(load)))
@@ -143,15 +155,18 @@ def writes(servers: Servers) -> Row:
     for server in servers.others("RabbitMQ"):
         load = partial(rabbitmq.publish, server, rabbitmq.create_stream(server, "writes"), KIB)
         sides.append(Side(server=server, run=_per_s(load)))
-    return Row(title="write records of 1 KiB, hundreds in flight", unit="/s", sides=sides)
+    return Row(title="write records of 1 KiB, 500 in flight (batches of 100 KiB)", unit="/s", sides=sides)
 
 
 def reads(servers: Servers) -> Row:
-    sides = []
+    sides, batch = [], batch_of(100, KIB)
     for server in servers.kafka_protocol():
-        topic, batch = create_topic(server, "reads", flush_messages=NEVER), batch_of(100, KIB)
+        topic = create_topic(server, "reads", flush_messages=NEVER)
         kafka_loads.produce(server, topic, batch, records=100, acks=1, in_flight=5, seconds=60, most=BACKLOG // 100)
         sides.append(Side(server=server, run=_per_s(partial(kafka_loads.fetch, server, topic))))
+    for server in servers.others("C loop"):
+        c_loop.write(server, batch, records=100, in_flight=IN_FLIGHT, seconds=60, most=BACKLOG // 100)
+        sides.append(Side(server=server, run=_per_s(partial(c_loop.read, server, record_bytes=len(batch) / 100))))
     for server in servers.others("NATS"):
         stream = nats.create_stream(server, "reads")
         nats.publish(server, stream, KIB, seconds=60, most=BACKLOG)
@@ -163,7 +178,7 @@ def reads(servers: Servers) -> Row:
         stream = rabbitmq.create_stream(server, "reads")
         rabbitmq.publish(server, stream, KIB, seconds=60, most=BACKLOG)
         sides.append(Side(server=server, run=_per_s(partial(rabbitmq.read, server, stream, BACKLOG))))
-    return Row(title="read records of 1 KiB", unit="/s", sides=sides, is_write=False)
+    return Row(title="read records of 1 KiB, 1 MiB a request", unit="/s", sides=sides, is_write=False)
 
 
 def idle(servers: Servers) -> Row:

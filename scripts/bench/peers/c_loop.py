@@ -1,0 +1,39 @@
+"""The limit of this machine: a loop in C between a socket and a file (`reference.c`), and its loads."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from cli.local.ports import free_ports
+from scripts.bench.append import compile_reference
+from scripts.bench.peers.processes import AbsentError, Server, running, wait_for_port
+from scripts.bench.peers.pump import EqualFrames, Work, connect, pump
+
+READ_BYTES: Final = 1 << 20
+
+
+@contextmanager
+def c_loop(folder: Path) -> Iterator[Server]:
+    program = compile_reference(folder)
+    if program is None:
+        raise AbsentError("apt-get install gcc")
+    (port,) = free_ports(1)
+    with running([str(program), "serve", str(port), "batches"], folder) as process:
+        wait_for_port(port, process, folder)
+        yield Server(name="C loop", version="", pids=[process.pid], port=port)
+
+
+def write(server: Server, batch: bytes, *, records: int, in_flight: int, seconds: float, most: int = 1 << 62) -> Work:
+    """Append the batch, at most `most` times; returns the records."""
+    request, count = len(batch).to_bytes(4, "big") + batch, EqualFrames(bytes(4), ())
+    with connect(server.port) as connection:
+        done = pump(connection, request, count, in_flight=in_flight, seconds=seconds, requests_max=most)
+    return Work(done.amount * records, done.seconds)
+
+
+def read(server: Server, *, record_bytes: float, seconds: float) -> Work:
+    """Read the first MiB again and again, of a file that `write` has filled; returns the records."""
+    with connect(server.port) as connection:
+        done = pump(connection, bytes(4), EqualFrames(bytes(READ_BYTES), ()), in_flight=2, seconds=seconds)
+    return Work(done.amount * READ_BYTES / record_bytes, done.seconds)
