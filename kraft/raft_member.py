@@ -1,7 +1,7 @@
 """A voter on the quorum's thread: the core, its transport, and the timer that ticks the core.
 
 The core ticks once after a burst of messages, connections and proposals, at its next deadline, and at least every
-`IDLE_TICK_S`.
+`IDLE_TICK_S`. A leader without other voters has no deadline, and ticks every `ALONE_TICK_S`.
 
 Invariants: only `_tick` ticks the core; one wake-up of the node's loop delivers all results of a tick; after a failure
 the core does not tick.
@@ -22,6 +22,7 @@ from kraft.threaded_quorum import MemberReports
 
 IDLE_TICK_S: Final = 0.2
 """The longest time without a tick. The core's deadlines have their own timer."""
+ALONE_TICK_S: Final = 2.0
 SHORTEST_PAUSE_S: Final = 0.005
 STATUS_CHANGED_S: Final = 0.05
 STATUS_UNCHANGED_S: Final = 0.5
@@ -123,6 +124,8 @@ class RaftMember:
         """Set the timer to the core's next deadline, unless it is set to an earlier time."""
         deadline_s = self.core.next_heartbeat_at if self.core.is_leader else self.core.campaign_at
         pause_s = min(max(deadline_s - self.core.now(), SHORTEST_PAUSE_S), IDLE_TICK_S)
+        if self.core.is_leader and not self.core.others and self._status_seen == self._status_now():
+            pause_s = ALONE_TICK_S
         self._due_at_s = self._loop.time() + pause_s
         if self._timer is not None:
             if self._timer.when() <= self._due_at_s + 0.001:
@@ -137,8 +140,11 @@ class RaftMember:
         else:  # a later tick moved the deadline
             self._timer = self._loop.call_at(self._due_at_s + 0.001, self._on_timer)
 
+    def _status_now(self) -> tuple[int | None, ...]:
+        return self.term, self.leader_id, self.core.commit_index, self.last_applied
+
     def _report_status(self) -> None:
-        seen = (self.term, self.leader_id, self.core.commit_index, self.last_applied)
+        seen = self._status_now()
         age_s = self._loop.time() - self._status_at_s
         if age_s >= (STATUS_UNCHANGED_S if seen == self._status_seen else STATUS_CHANGED_S):
             self._status_seen, self._status_at_s = seen, self._loop.time()

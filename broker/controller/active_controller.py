@@ -37,6 +37,8 @@ from metadata.versions import readable_answer, version_of
 from wire.errors import ErrorCode, RefusedError
 
 TICK_S: Final = 0.1
+ALONE_TICK_S: Final = 1.0
+"""A single broker has no successor to elect in time, and each of its heartbeats causes a tick too."""
 PROPOSAL_TIMEOUT_S: Final = 5.0
 BARRIER_TIMEOUT_S: Final = 5.0
 REMOTE_REQUEST_TIMEOUT_S: Final = 10.0
@@ -190,8 +192,10 @@ class ActiveController:
         return NotControllerAnswer(index=0, leader_id=-1 if leader_id is None else leader_id)
 
     async def _wait(self) -> None:
+        is_alone = self.is_active and self._image().brokers.keys() == {self._node_id}
+        pause_s = ALONE_TICK_S if is_alone else TICK_S
         try:
-            async with asyncio.timeout(TICK_S if self._quorum.is_leader else None):
+            async with asyncio.timeout(pause_s if self._quorum.is_leader else None):
                 await self._soon.wait()
         except TimeoutError:
             return
