@@ -81,6 +81,18 @@ class PartitionLog(LogState):
             self.producers.learn(self.segments, batches, placed, self.high_watermark)
         return AppendResult(base_offset, offset - 1, size_bytes, append_time_ms)
 
+    def fits_active_segment(self, batches: list[RecordBatch]) -> bool:
+        """Whether none of these batches would begin a segment; raises KAFKA_STORAGE_ERROR."""
+        segment = self.segments.active
+        if segment is None or not segment.size_bytes:
+            return False
+        size_bytes, newest_ms, next_offset = 0, NO_TIMESTAMP, self.log_end_offset
+        for batch in batches:
+            size_bytes += batch.size_bytes
+            newest_ms = max(newest_ms, batch.max_timestamp)
+            next_offset += batch.record_count
+        return not must_roll(segment, self.config, size_bytes, newest_ms, next_offset)
+
     def append_marker(
         self, marker: Marker, *, leader_epoch: int, now_ms: int, bumps_epoch: bool = False
     ) -> AppendResult:

@@ -1,7 +1,8 @@
 """Repeated Produce requests for one partition that have arrived together: one append, so one write, for all.
 
-A series never waits for more requests. It is appended whole or not at all. If the log refuses one of its batches, or
-has it already, nothing is written, and each request is then handled alone and gets its own outcome (S13, S15).
+A series never waits for more requests. It is appended whole or not at all. If the log refuses one of its batches, has
+it already, or would begin a new segment, nothing is written. Each request is then handled alone, and gets its own
+outcome (S13, S15).
 """
 
 from collections.abc import Iterable
@@ -19,8 +20,6 @@ if TYPE_CHECKING:
 
 SERIES_BYTES_MAX: Final = 256 * 1024
 """The batches are copied into one buffer; for larger ones that costs more than a write for each."""
-SEGMENT_SHARE: Final = 8
-"""A series is never split between segments, so it takes at most this fraction of one."""
 
 
 class ProduceSeries:
@@ -36,7 +35,7 @@ class ProduceSeries:
     def collect(self, frames: Iterable[RequestFrame], sample: BatchSample, *, count_max: int, now_ms: int) -> None:
         """Take the leading requests that are for the destination; `sample` counts their batches."""
         destination = self._destination
-        bytes_left = min(SERIES_BYTES_MAX, destination.replica.log.config.segment_bytes // SEGMENT_SHARE)
+        bytes_left = SERIES_BYTES_MAX
         for frame in frames:
             bytes_left -= frame.size_bytes
             if bytes_left < 0 or len(self.headers) >= count_max or not destination.is_named_by(frame):
@@ -70,7 +69,7 @@ class ProduceSeries:
         buffer = bytearray().join(self._batches)
         try:
             checked = check_append(buffer, replica.log.config, now_ms=now_ms)
-            if checked.fault is not None:
+            if checked.fault is not None or not replica.log.fits_active_segment(checked.batches):
                 return []
             whole = replica.append_now(
                 buffer, acks=destination.acks, checked=checked, in_transaction=destination.in_transaction

@@ -31,7 +31,7 @@ from wire.messages import ApiKey
 from wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from wire.record_batch import Compression, read_header, rebuild_batch
+from wire.record_batch import Compression, build_batch, read_header, rebuild_batch
 
 WAYS = Counter()
 
@@ -327,14 +327,19 @@ async def test_s15_a_disk_that_fails_in_a_series_leaves_all_of_it_in_doubt(clust
     assert 1 == Segment.append.call_count
 
 
-async def test_a_series_keeps_the_size_of_segments(cluster, client):
-    topic = await cluster.create("t", segment_bytes=str(1 << 16))
-    request = produce(topic.topic_id, bytes(2000), acks=1)
-    await known(client, request)
-    assert list(range(3, 63)) == await outcomes(client, [request] * 60)
+@pytest.mark.parametrize("limit", [{"segment_bytes": "65536"}, {"segment_ms": "25000"}], ids=["size", "age"])
+async def test_segments_begin_at_the_same_batches_as_without_series(cluster, client, limit):
+    bases = []
+    for together in (10, 1):
+        topic = await cluster.create(f"t{together}", **limit)
+        batches = [bytes(build_batch([(None, bytes(2000), (), NOW_MS + 1000 * (at - 99))])) for at in range(71)]
+        requests = [produce(topic.topic_id, records=one, acks=1) for one in batches]
+        await known(client, requests[0])
+        for start in range(1, len(requests), together):
+            await outcomes(client, requests[start : start + together])
+        bases.append([one.base_offset for one in cluster.nodes[0].node.replica(topic.topic_id, 0).log.segments])
     assert WAYS["in a series"]
-    segments = cluster.nodes[0].node.replica(topic.topic_id, 0).log.segments
-    assert all(1 << 15 < one.size_bytes <= 1 << 16 for one in list(segments)[:-1])
+    assert (3, bases[1]) == (len(bases[0]), bases[0])
 
 
 # -- acks=all --------------------------------------------------------------------------------------------------------
