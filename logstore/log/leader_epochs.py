@@ -10,7 +10,7 @@ from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
-from logstore.segments.batch_walk import BrokenBatchError, intact_batch_at
+from logstore.segments.batch_walk import BrokenBatchError, check_hole, intact_batch_at
 from logstore.segments.gaps import next_intact
 from logstore.storage import Storage, read_whole_file
 
@@ -127,17 +127,23 @@ class EpochScan:
     """Builds the epochs from batches that are read from disk in order.
 
     No CRC covers a batch's leader epoch (KIP-98). An epoch that differs from the previous batch's counts only if the
-    next batch confirms it, so a flipped bit neither moves the start of an epoch nor adds one.
+    next batch confirms it, so a flipped bit neither moves the start of an epoch nor adds one. Of the epochs 2, 3,
+    2, 3 either middle one may be wrong. Then 3 starts at the earlier batch: a later start could hide a divergence (S5).
     """
 
-    __slots__ = ("_due", "_epochs")
+    __slots__ = ("_doubted", "_due", "_epochs")
 
     def __init__(self, epochs: LeaderEpochs) -> None:
         self._epochs = epochs
         self._due: EpochStart | None = None
+        self._doubted: EpochStart | None = None
+        """The higher epoch of the batch before the last one, which the last one did not confirm."""
 
     def add(self, epoch: int, start_offset: int) -> None:
         """Add the next batch: its epoch, and the start offset if that epoch is new."""
+        doubted, self._doubted = self._doubted, None
+        if doubted is not None and doubted.epoch == epoch:
+            self._epochs.learn(epoch, doubted.start_offset)
         self._confirm(epoch)
         self._due = EpochStart(epoch, start_offset) if epoch != self._epochs.latest else None
 
@@ -152,6 +158,7 @@ class EpochScan:
         epoch, start_offset = self._due
         latest = self._epochs.latest if self._epochs.latest is not None else NO_EPOCH
         if epoch > latest and following is not None and latest <= following < epoch:
+            self._doubted = self._due if following == latest else None
             epoch = following  # the batch's own epoch is wrong; at most the next batch's starts here
         elif epoch < latest and (following is None or following >= latest):
             return
@@ -185,21 +192,25 @@ def _epochs_from_headers(segments: Sequence[Segment] | Segments, end_offset: int
     for segment in segments:
         start: tuple[int, int] | None = (0, segment.base_offset)
         while start is not None:
-            position, offset = start
+            position, first_offset = start
+            offset = first_offset
             try:
                 for head in segment.heads(position, offset):
+                    if head.base_offset > offset:
+                        check_hole(segment.read_at, head.position, segment.size_bytes, head, offset)
                     if head.base_offset >= end_offset:
                         scan.end()
                         return epochs
                     # As in a follower: records that compaction removed at an epoch's start count as part of it (S5).
                     is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
                     scan.add(head.leader_epoch, due_offset if is_after_hole else head.base_offset)
-                    due_offset, position = head.next_offset, head.position
+                    due_offset = offset = head.next_offset
+                    position = head.position
                 start = None
             except BrokenBatchError as broken:
                 due_offset = -1
-                if intact_batch_at(segment.read_at, position, segment.size_bytes, offset) is not None:
+                if intact_batch_at(segment.read_at, position, segment.size_bytes, first_offset) is not None:
                     position = broken.position  # otherwise the last header had a wrong length or last offset
-                start = next_intact(segment.read_at, position, segment.size_bytes, offset)
+                start = next_intact(segment.read_at, position, segment.size_bytes, first_offset)
     scan.end()
     return epochs

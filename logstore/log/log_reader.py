@@ -17,7 +17,7 @@ from crc32c import crc32c
 
 from logstore.files.disk import read_refusal
 from logstore.log.damage import mark_damaged, note_damage, note_missing_end
-from logstore.log.epoch_repair import repair_epochs
+from logstore.log.epoch_repair import has_known_epoch, repair_epochs
 from logstore.log_answers import DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from logstore.segments.batch_walk import BASE_OFFSET_BYTES, BATCH_LENGTH_MIN, LENGTH_END, BatchHead, BrokenBatchError
 from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch
@@ -103,7 +103,7 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
             size_bytes, next_offset, epoch = _measure_batches(data, position, end, request, segment=segment)
     if size_bytes == 0 or (size_bytes > max_bytes and not request.at_least_one):
         return LogSlice(b"", offset, offset)
-    if epoch is None or not log.leader_epochs.covers(epoch, offset, next_offset):
+    if epoch is None or not has_known_epoch(log, epoch, offset, next_offset):
         data = repair_epochs(log, segment, data, position=position, size_bytes=size_bytes)
     _remember_position(log, next_offset, segment, position + size_bytes)
     base_offset = int.from_bytes(data[:8], "big")

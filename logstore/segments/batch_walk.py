@@ -124,13 +124,13 @@ def scan_batches(
         if end_offset is not None and batch.next_offset > end_offset:
             raise BrokenBatchError(position, f"offsets up to {batch.next_offset - 1} where all end below {end_offset}")
         if batch.base_offset > expected_offset:
-            _check_hole(read_at, position, end, batch, expected_offset)
+            check_hole(read_at, position, end, batch, expected_offset)
         yield position, batch
         expected_offset = batch.next_offset
         position += batch.size_bytes
 
 
-def _check_hole(read_at: ReadAt, position: int, end: int, batch: RecordBatch, expected_offset: int) -> None:
+def check_hole(read_at: ReadAt, position: int, end: int, batch: RecordBatch | BatchHead, expected_offset: int) -> None:
     """Raise BrokenBatchError if the hole exceeds a segment's offsets, or if the next batch has an offset inside it."""
     if batch.next_offset - expected_offset >= OFFSET_SPAN:
         raise BrokenBatchError(position, f"offset {batch.base_offset}, too far beyond {expected_offset}")

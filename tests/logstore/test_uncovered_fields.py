@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from broker.replication.divergence import EpochEnd, has_diverged
+from logstore.log.leader_epochs import EpochStart, LeaderEpochs
 from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
 from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, a_log, flip, records_around_damage, reopen
@@ -213,3 +214,41 @@ def test_s19_readers_get_the_right_epoch_if_the_disk_refuses_the_repair(code):
     storage.fail("pwrite", code)
     assert intact == bytes(leader.read(0, max_bytes=1 << 20, upper_offset=12).data) != stored(leader)
     assert (code == errno.EIO) == (leader.disk.failure is not None)
+
+
+@pytest.mark.parametrize("max_bytes", [1, 1 << 20])
+def test_s6_an_outdated_history_changes_no_batch(max_bytes):
+    """As after the files of a backup were copied over newer ones."""
+    storage, path = a_log(9, checkpointed=9)
+    intact = bytes(storage.file(path).live)
+    history = storage.file(storage.paths("leader-epoch-checkpoint")[0])
+    history.live[:] = LeaderEpochs([EpochStart(1, 0)]).render()
+    history.sync()
+    _, leader = reopen(storage)
+    assert intact == copy_of(leader, max_bytes) == stored(leader)
+
+
+@pytest.mark.parametrize("checkpointed", [8, 9])
+@pytest.mark.parametrize(("number", "bit"), [(2, 2), (1, 5)])
+def test_s5_a_flipped_base_offset_in_a_compacted_log_moves_no_start_of_a_lost_history(checkpointed, number, bit):
+    storage, path = a_log(9, checkpointed=checkpointed, config=COMPACTED)
+    storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
+    flip(storage, path, number * BATCH_BYTES + 7, bit=bit)
+    _, log = reopen(storage, COMPACTED)
+    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+
+
+def test_s5_of_two_possible_starts_of_an_epoch_the_earlier_one_counts():
+    storage, path = a_log(9, checkpointed=1)
+    intact = bytes(storage.file(path).live)
+    flip(storage, path, 7 * BATCH_BYTES + 15, bit=0)  # 2, 3, 2, 3
+    _, leader = reopen(storage)
+    assert [(1, 0), (2, 3), (3, 6)] == list(leader.leader_epochs.entries)
+    assert intact == copy_of(leader, 1)
+
+
+def test_records_stay_readable_while_the_history_is_not():
+    storage, path = a_log(9, checkpointed=9)
+    _, log = reopen(storage)
+    storage.fail("pread", errno.EIO, path="leader-epoch-checkpoint", times=100)
+    assert bytes(storage.file(path).live) == bytes(log.read(0, max_bytes=1 << 20, upper_offset=9).data)
