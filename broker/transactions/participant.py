@@ -18,6 +18,7 @@ from broker.purgatory import Completion, Outcome
 from broker.replication.divergence import NO_EPOCH
 from broker.replication.replica import Replica
 from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPartition, WriteMarkers
+from broker.transactions.first_sequences import FirstSequences
 from broker.transactions.host import RETRIABLE, TransactionHost
 from broker.transactions.transaction import TransactionPartition
 from broker.transactions.verification import Guard, Verification, check_verified
@@ -31,6 +32,7 @@ class Participant:
     def __init__(
         self, context: HostContext, transactions: TransactionHost, groups: GroupHost, calls: BrokerCalls
     ) -> None:
+        self.first_sequences = FirstSequences(context.shards.clock)
         self._context = context
         self._transactions = transactions
         self._groups = groups
@@ -122,6 +124,7 @@ class Participant:
             offset = owner.append_marker(marker, bumps_epoch=asked.raised_epoch).last_offset
         except (RefusedError, OutcomeUnknownError) as error:
             return error.code
+        self.first_sequences.on_marker(replica, marker.producer_id)
         if not asked.raised_epoch:  # else the log refuses the transaction's records by their epoch
             self._void_verifications(replica, marker.producer_id)
         return ErrorCode.NONE if replica.high_watermark > offset else self._when_committed(replica, offset)

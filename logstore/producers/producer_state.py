@@ -145,6 +145,13 @@ class ProducerState:
     def is_in_transaction(self, producer_id: int) -> bool:
         return self.transactions is not None and producer_id in self.transactions.open
 
+    def accepts_any_sequence(self, producer_id: int, epoch: int) -> bool:
+        """Whether this log may have forgotten the producer's last batch of this epoch."""
+        known = self.entries.get(producer_id)
+        if known is None:
+            return producer_id <= self.forgotten_up_to
+        return known.epoch == epoch and known.run == UNKNOWN_RUN
+
     # ---- before an append
 
     def check(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:

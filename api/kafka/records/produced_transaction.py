@@ -12,7 +12,7 @@ from broker.transactions.transaction import HTTP_ID_PREFIX
 from broker.transactions.verification import Verification, check_verified
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.produce import ProduceRequest
-from wire.record_batch import read_header
+from wire.record_batch import RecordBatch, read_header
 from wire.schema import Buffer
 
 ABORTABLE_SINCE: Final = 11
@@ -68,6 +68,9 @@ class ProducedTransaction:
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 "all transactional batches of a request must have the producer id and epoch of its transactional id",
             )
+        self._context.node.participant.first_sequences.check(
+            replica, producer, RecordBatch(records, 0).base_sequence, raises_epochs=self._version >= ADDS_SINCE
+        )
         try:
             check_verified(replica, producer, self._verifications)
         except RefusedError as refused:

@@ -231,3 +231,44 @@ async def test_a_timeout_needs_no_request_after_the_shard_has_ended(monkeypatch,
         writer.node.transactions.shard("w").resign()
         await until(lambda: writer.replica().high_watermark)
         assert 1 == writer.node.transactions.counts["timed_out"]
+
+
+def fail_one_verification(writer, monkeypatch):
+    transactions = writer.node.transactions
+    call = transactions.call_coordinator
+
+    async def fail(*_):
+        monkeypatch.setattr(transactions, "call_coordinator", call)
+        raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "loading")
+
+    monkeypatch.setattr(transactions, "call_coordinator", fail)
+
+
+@pytest.mark.parametrize(
+    ("is_compacted", "version", "first", "refusal"),
+    [
+        (False, 10, 0, ErrorCode.NOT_ENOUGH_REPLICAS),
+        (True, 10, 7, ErrorCode.NOT_ENOUGH_REPLICAS),
+        (True, 12, 0, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+    ],
+)
+async def test_no_batch_overtakes_one_that_was_not_verified(writer, monkeypatch, is_compacted, version, first, refusal):
+    if is_compacted:
+        writer.replica().log.known_producers().accept_unknown_producers()
+    await writer.add()
+    fail_one_verification(writer, monkeypatch)
+    batches = [writer.request(b"a", first), writer.request(b"b", first + 1)]
+    with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
+        codes = [await produce(client, batch, version) for batch in batches * 2]
+    assert [ErrorCode.NOT_ENOUGH_REPLICAS, refusal, 0, 0] == codes
+    await writer.end(commits=True, raises_epoch=version == 12)
+    assert [b"a", b"b"] == writer.visible()
+
+
+async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_with_its_sequence(writer):
+    with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
+        for sequence in range(3):
+            await writer.add()
+            assert ErrorCode.NONE is await produce(client, writer.request(b"a", sequence), 10)
+            await writer.end(commits=True, raises_epoch=False)
+            assert 1 == writer.replica().log.known_producers().forget_oldest(1)
