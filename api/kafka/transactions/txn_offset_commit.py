@@ -10,7 +10,7 @@ from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.transactions.client_checks import check_usable, has_partition
-from broker.groups.coordinator import Codes, OffsetsToCommit
+from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.producer import Producer
 from wire.errors import ErrorCode, RefusedError
@@ -69,10 +69,19 @@ async def _commit(
     commit = OffsetsToCommit(
         request.group_id, request.member_id, request.group_instance_id, request.generation_id, offsets
     )
-    participant = caller.listener.context.node.participant
+    node = caller.listener.context.node
+    topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
+
+    def check_topics(_: GroupCoordinator) -> None:
+        """The offset of a topic that was deleted during the verification would count for the next of its name (S17)."""
+        if any(node.image.topic_ids.get(name) != topic_id for name, topic_id in topic_ids.items()):
+            raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic was deleted meanwhile")
+
     try:
         check_usable(caller, request.transactional_id)
-        return await participant.commit_offsets(request.transactional_id, producer, commit, adds=version >= ADDS_SINCE)
+        return await node.participant.commit_offsets(
+            request.transactional_id, producer, commit, adds=version >= ADDS_SINCE, precondition=check_topics
+        )
     except RefusedError as refused:
         return dict.fromkeys(offsets, refused.code)
 

@@ -23,10 +23,16 @@ from broker.transactions.verification import check_verified
 from metadata.requests import DeleteTopicRequest
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster, until
+from wire.answer_errors import error_codes
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
 from wire.messages import ApiKey
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from wire.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
 from wire.record_batch import build_batch
 
 SETTINGS = ["transaction.state.log.num.partitions=1", "offsets.topic.num.partitions=1"]
@@ -272,3 +278,24 @@ async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_wi
             assert ErrorCode.NONE is await produce(client, writer.request(b"a", sequence), 10)
             await writer.end(commits=True, raises_epoch=False)
             assert 1 == writer.replica().log.known_producers().forget_oldest(1)
+
+
+async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verification(writer, monkeypatch):
+    await retried(writer.node.groups.make_topic)
+    await writer.offset()
+    call = writer.node.transactions.call_coordinator
+
+    async def delete_first(*arguments):
+        monkeypatch.undo()
+        await writer.node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
+        await writer.cluster.create("t")
+        return await call(*arguments)
+
+    monkeypatch.setattr(writer.node.transactions, "call_coordinator", delete_first)
+    topics = [TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(0, 7)])]
+    with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
+        request = TxnOffsetCommitRequest("w", "g", *writer.producer, topics=topics)
+        answer = await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, 5)
+    await writer.end(commits=True)
+    assert (None, False) == await writer.offset()
+    assert [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == error_codes(answer)
