@@ -13,13 +13,14 @@ from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record, read_record
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
-from wire.errors import ErrorCode
+from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
 
 FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
 """Deletes an offset that cannot exist."""
+NO_CHANGE_BYTES: Final = 128
 
 
 class GroupShard(Shard[GroupCoordinator]):
@@ -94,6 +95,21 @@ class GroupShard(Shard[GroupCoordinator]):
         self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
         self._carry_out()
         return appended
+
+    def must_confirm(self, *, may_be_moved: bool) -> bool:
+        """Whether a successor may have taken the offsets of a transaction, unknown to this shard (T5).
+
+        `may_be_moved`: a reassignment can give the partition to another broker, and waits for no session to end. A
+        shard that has its session and cannot write is believed, so that consumers can start on a full disk (S19).
+        """
+        return self.replica.may_be_replaced or (may_be_moved and self._can_write())
+
+    def _can_write(self) -> bool:
+        try:
+            self.replica.log.admit_append(NO_CHANGE_BYTES, self.now().wall_ms)
+        except RefusedError:
+            return False
+        return self.replica.has_enough_in_sync
 
     async def confirm_leadership(self) -> ErrorCode:
         """NONE if the replicas still commit a write of this shard: then it has missed no transaction's offsets (T5)."""

@@ -299,3 +299,23 @@ async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verificat
     await writer.end(commits=True)
     assert (None, False) == await writer.offset()
     assert [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == error_codes(answer)
+
+
+async def test_on_a_full_disk_a_decided_transaction_ends_and_offsets_can_be_read(writer, monkeypatch):
+    await writer.send(b"a")
+    await writer.commit_offset(1)
+    shard, log = writer.node.groups.shard("g"), writer.replica().log
+    assert shard.must_confirm(may_be_moved=True)
+    write_markers = writer.node.participant._write_marker
+
+    def fill_first(*arguments):
+        monkeypatch.setattr(log.disk, "reserved_bytes", 2**62)
+        monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
+        return write_markers(*arguments)
+
+    monkeypatch.setattr(writer.node.participant, "_write_marker", fill_first)
+    await writer.ask(EndTransaction(transactional_id="w", producer=writer.producer, commits=True, raises_epoch=True))
+    await until(writer.visible)
+    assert not shard.must_confirm(may_be_moved=True)
+    monkeypatch.setattr("broker.replication.replica_role.ReplicaRole.may_be_replaced", True)
+    assert shard.must_confirm(may_be_moved=True)

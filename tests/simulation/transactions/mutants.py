@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from broker.calls.incoming import IncomingCalls
 from broker.groups.coordinator import GroupCoordinator
-from broker.replication.replica_role import ReplicaRole
+from broker.groups.shard import GroupShard
 from broker.transactions import transitions
 from broker.transactions.coordinator import Timer, TransactionCoordinator
 from broker.transactions.participant import Participant
@@ -169,5 +169,11 @@ def pending_offsets_forgotten_after_failover() -> Iterator[None]:
 
 @mutant("a coordinator without a session calls its offsets stable", "T5", kind="stale-offsets")
 def a_former_coordinator_answers() -> Iterator[None]:
-    with patch.object(ReplicaRole, "may_be_replaced", new=False):
+    with patch.object(GroupShard, "must_confirm", lambda *_, **__: False):
+        yield
+
+
+@mutant("a coordinator with a session calls its offsets stable", "T5", kind="moved-offsets")
+def a_moved_coordinator_answers() -> Iterator[None]:
+    with patch.object(GroupShard, "must_confirm", lambda shard, **_: shard.replica.may_be_replaced):
         yield

@@ -12,6 +12,8 @@ from unittest.mock import patch
 from broker.calls.connection import CallConnection
 from broker.controller.controller_session import ControllerSession
 from broker.groups.host import OFFSETS_TOPIC
+from broker.transactions.host import TRANSACTIONS_TOPIC
+from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
@@ -19,7 +21,7 @@ from tests.simulation.transactions.course import TransactionCourse
 from tests.simulation.transactions.faults import calling_end, hold
 from tests.simulation.transactions.history import Attempt
 from tests.simulation.transactions.reader import CommittedReader
-from tests.simulation.transactions.topics import coordinator_of, data_partitions, leader_of
+from tests.simulation.transactions.topics import coordinator_of, data_partitions, leader_of, state_partition
 from tests.simulation.transport import Transport
 from wire.errors import RefusedError
 
@@ -175,6 +177,39 @@ class StaleOffsets(Scenario):
             cluster.network.block(other, node_id)
 
 
+class MovedOffsets(Scenario):
+    """The group's partition is moved away from a coordinator that is cut off, and whose session has not ended yet."""
+
+    def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
+        super().__init__(cluster, nemesis)
+        cluster.settings += ("broker.session.timeout.ms=6000",)
+
+    async def _play(self) -> None:
+        cluster, reader = self._cluster, CommittedReader(self._cluster, self._history)
+        controller = cluster.metadata.leader_id
+        assert controller is not None
+        for node_ids in (set(cluster.node_ids) - {controller}, set(cluster.node_ids)):  # so another node leads
+            await self._move(controller, OFFSETS_TOPIC, 0, node_ids)
+        former = leader_of(cluster, OFFSETS_TOPIC, 0)
+        others = set(cluster.node_ids) - {former}
+        await self._move(controller, TRANSACTIONS_TOPIC, state_partition(NAME), others)
+        await self._do(reader, reader.read_to_the_ends())
+        for other in others:
+            cluster.network.block(other, former)
+        await self._move(controller, OFFSETS_TOPIC, 0, others)
+        attempt = self._client.begin()
+        await self._do(self._client, self._client.commit_offset(attempt))
+        await self._end(attempt, commits=True)
+        await self._do(reader, reader.fetch_offset(NAME, is_stable=True, node_id=former))
+
+    async def _move(self, controller: int, name: str, partition: int, node_ids: set[int]) -> None:
+        cluster = self._cluster
+        move = PartitionReassignment(name=name, partition=partition, replicas=tuple(sorted(node_ids)))
+        cluster.ask(controller, ReassignPartitionsRequest(assignments=(move,)))
+        await cluster.run_for(READ_S)
+        assert leader_of(cluster, name, partition) in node_ids
+
+
 class NoSessions(Scenario):
     """No broker has a session, but all replicate: transactions commit, and consumers get stable offsets."""
 
@@ -194,5 +229,6 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
     "silent-producer": SilentProducer,
     "idle-zombie": IdleZombie,
     "stale-offsets": StaleOffsets,
+    "moved-offsets": MovedOffsets,
     "no-sessions": NoSessions,
 }
