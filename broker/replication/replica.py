@@ -8,6 +8,7 @@ synced, and answered when the high watermark passes it. Invariants:
   unknown, not failed (S15).
 """
 
+from contextlib import suppress
 from typing import Final
 
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
@@ -20,7 +21,7 @@ from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
-from wire.record_batch import TRANSACTIONAL_BIT, check_batches
+from wire.record_batch import TRANSACTIONAL_BIT, check_batches, read_header
 
 __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 
@@ -71,11 +72,15 @@ class Replica(ReplicaRole):
 
         Raises as `append`, and OutcomeUnknownError if the disk fails while writing.
         """
-        leader = self._require_leader()
         log = self.log
         needs_all = acks == ACKS_ALL
-        if leader.heirs or needs_all or self._holds_writes:  # else there is nothing to refuse
-            check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
+        try:
+            leader = self._require_leader()
+            if leader.heirs or needs_all or self._holds_writes:  # else there is nothing to refuse
+                check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
+        except RefusedError:
+            self._note_refused(buffer)
+            raise
         now_ms = self._context.clock.wall_ms()
         batches, fault = checked or check_append(buffer, log.config, now_ms=now_ms)
         if batches[0].attributes & TRANSACTIONAL_BIT and not in_transaction:
@@ -90,10 +95,19 @@ class Replica(ReplicaRole):
                 raise fault
             appended = log.append(buffer, batches, leader_epoch=leader.leader_epoch, now_ms=now_ms)
         except RefusedError as refused:
+            if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
+                self._note_refused(buffer)
             raise self._context.as_client_error(refused, self.name) from None
         except OSError as error:
             raise self._disk_failure(error) from error
         return self._announce(appended)
+
+    def _note_refused(self, buffer: bytearray | memoryview) -> None:
+        """The producer will retry, and its batches in flight must not overtake this one (S1)."""
+        with suppress(RefusedError):
+            batch = read_header(buffer)
+            if batch is not None and batch.producer_id >= 0 and not self.log.is_closed:
+                self.log.known_producers().note_refused(batch)
 
     def append_offsets(self, buffer: bytearray | memoryview) -> AppendResult:
         """`append_now` with acks=all for a group coordinator's transactional batches, which have no sequences."""

@@ -7,7 +7,8 @@ their states agree below the same offset.
 An unknown producer must begin with sequence 0, unless this log may have forgotten it: it expired, there were too many
 producers, or its records were deleted before this replica was made. Then any sequence is accepted, as in Kafka since
 KIP-360. Kafka accepts any sequence from every unknown producer. Here that would allow the log to refuse the first of
-two batches in flight and write the second one; the first one would then be refused for ever.
+two batches in flight and write the second one; the first one would then be refused for ever, or librdkafka would take
+it for written (S1). So a producer that may be forgotten cannot begin above a sequence that was refused.
 Kafka's clients treat DUPLICATE_SEQUENCE_NUMBER as success without an offset, so the answer requires that the sequences
 are in `ProducerEntry.run`.
 
@@ -125,7 +126,7 @@ class ProducerEntry(NamedTuple):
 class ProducerState:
     """The producers that one log remembers."""
 
-    __slots__ = ("entries", "forgotten_up_to", "transactions")
+    __slots__ = ("_refused", "entries", "forgotten_up_to", "transactions")
 
     def __init__(
         self, entries: dict[int, ProducerEntry] | None = None, *, forgotten_up_to: int = NOTHING_FORGOTTEN
@@ -135,6 +136,8 @@ class ProducerState:
         self.forgotten_up_to = forgotten_up_to
         self.transactions: Transactions | None = None
         """None until the log has a transactional batch."""
+        self._refused: dict[int, tuple[int, int]] = {}
+        """By producer id, until the log has a batch of it: the epoch and the lowest sequence of refused batches."""
 
     def copy(self) -> ProducerState:
         """An independent copy; the entries are shared immutable values."""
@@ -170,6 +173,22 @@ class ProducerState:
             for batch in batches:
                 self._check_joins_transaction(batch)
         return duplicates
+
+    def note_refused(self, batch: RecordBatch) -> None:
+        """Remember a batch that its producer will send again, if the log would accept those behind it."""
+        producer_id, epoch = batch.producer_id, batch.producer_epoch
+        if batch.base_sequence < 0 or not self.accepts_any_sequence(producer_id, epoch):
+            return
+        known = self._refused.get(producer_id)
+        if known is None and len(self._refused) >= PRODUCERS_MAX:
+            del self._refused[next(iter(self._refused))]
+        if known is None or epoch > known[0] or (epoch == known[0] and batch.base_sequence < known[1]):
+            self._refused[producer_id] = epoch, batch.base_sequence
+
+    def _check_overtakes_none(self, batch: RecordBatch) -> None:
+        refused = self._refused.get(batch.producer_id)
+        if refused is not None and batch.producer_epoch == refused[0] and batch.base_sequence > refused[1]:
+            raise _out_of_order(f"{_producer_name(batch)} is out of order: the next sequence is {refused[1]}")
 
     def check_marker(self, marker: Marker, *, bumps_epoch: bool) -> None:
         """Raise INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED for an outdated marker.
@@ -225,10 +244,13 @@ class ProducerState:
         if known is None:
             if batch.base_sequence > 0 and batch.producer_id > self.forgotten_up_to:
                 raise _out_of_order(f"{_producer_name(batch)} is not known here: its first sequence must be 0")
+            self._check_overtakes_none(batch)
             return None
         if batch.producer_epoch != known.epoch:
             _check_epoch(batch, known)
             return None
+        if known.run == UNKNOWN_RUN:
+            self._check_overtakes_none(batch)
         if batch.base_sequence == known.next_sequence or batch.base_sequence < 0 or known.run == UNKNOWN_RUN:
             return None
         duplicate = known.duplicate_of(batch)
@@ -261,6 +283,8 @@ class ProducerState:
         known = self.entries.get(producer_id)
         if known is None:
             self._make_space()
+        if self._refused:
+            self._refused.pop(producer_id, None)
         self.entries[producer_id] = entry_after(known, epoch, batch, last_append_ms=now_ms)
 
     def learn_transactional(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:

@@ -204,6 +204,32 @@ async def test_s15_a_leader_that_may_be_deposed_refuses_writes_with_a_retriable_
     assert 1 == replica.log.log_end_offset
 
 
+@pytest.mark.parametrize("trouble", ["no leader yet", "too few replicas", "full disk"])
+async def test_s1_no_batch_overtakes_a_refused_one_of_a_producer_that_the_log_may_have_forgotten(
+    partition: Partition, trouble: str
+) -> None:
+    """librdkafka takes the success of the second batch for that of both."""
+    replica, log = partition.replica, partition.log
+    log.known_producers().accept_unknown_producers()  # as after compaction
+
+    def append(sequence: int) -> int:
+        sent = build_batch([(None, b"a", (), 1_000)], producer_id=5, producer_epoch=0, base_sequence=sequence)
+        return replica.append_now(sent, acks=ACKS_ALL).base_offset
+
+    if trouble != "no leader yet":
+        partition.lead(replicas=(BROKER, 2) if trouble == "too few replicas" else (BROKER,))
+    log.disk.reserved_bytes = 2**62 if trouble == "full disk" else 0
+    with pytest.raises(RefusedError):
+        append(7)
+    log.disk.reserved_bytes = 0
+    partition.lead(2)
+    with pytest.raises(RefusedError, match="the next sequence is 7"):
+        append(8)
+    assert [0, 1] == [append(7), append(8)]
+    log.known_producers().forget_oldest(1)
+    assert 2 == append(9)
+
+
 async def test_s15_a_batch_that_was_written_is_not_refused_when_it_is_sent_again(partition: Partition) -> None:
     """Even if the topic's settings or the clock have changed and would now refuse it."""
     replica = partition.lead()
