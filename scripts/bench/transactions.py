@@ -1,21 +1,24 @@
 """What transactions cost, on three nodes with three replicas, beside Apache Kafka if its jars are on the machine.
 
 The producer is librdkafka, with records of 100 bytes for three partitions. Kraft syncs every write, Kafka none. The
-servers take turns in each round, and the table has the medians of the rounds.
+servers take turns in each round, and the table has the medians of the rounds. At the end each loses a node, once.
 """
 
 import os
+import signal
 import sys
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 from typing import Final
 
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
+from broker.coordination.host import key_hash
+from broker.transactions.host import TRANSACTIONS_TOPIC
 from scripts.bench.kafka_producer import KafkaConnection, Leaders
 from scripts.bench.peers import kafka_servers
 from scripts.bench.peers.kafka_loads import FETCH_VERSION, create_topic
@@ -30,11 +33,14 @@ PARTITIONS: Final = 3
 VALUE: Final = os.urandom(100)
 TIMEOUT_S: Final = 60
 COMMITS_PER_S: Final = 25
+NOISE: Final = 1.03
+"""The most that a reader may pay for `read_committed`: within the noise of the measurement."""
 
 SMALL: Final = "records a second, 1,000 in a transaction"
 LONG: Final = "transactions of 1 s, to no transactions"
 VISIBLE: Final = "ms from the commit until three partitions show it, p50"
 READING: Final = "time of a fetch without transactions, read_committed to not"
+FAILOVER: Final = "s from kill -9 of the coordinator until three partitions show the commit"
 
 
 class Load:
@@ -113,6 +119,32 @@ class Load:
                 times[isolation_level].append(time.perf_counter() - began_s)
         return median(times[1]) / median(times[0])
 
+    def failover_s(self) -> float:
+        """Kill the coordinator of an open transaction, which also leads a partition of it; includes clients' pauses."""
+        topic = create_topic(self._server, "failover", partitions=PARTITIONS, replicas=3)
+        cluster = self._plain.list_topics(timeout=TIMEOUT_S)
+        shards = cluster.topics[TRANSACTIONS_TOPIC].partitions
+        settings = {
+            "bootstrap.servers": ",".join(f"{one.host}:{one.port}" for one in cluster.brokers.values()),
+            "reconnect.backoff.max.ms": 200,
+            "retry.backoff.max.ms": 200,
+            "log_level": 0,
+        }
+        producer = Producer({**settings, "transactional.id": topic})
+        with closing(Consumer({**settings, "group.id": topic, "enable.auto.commit": False})) as reader:
+            reader.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
+            producer.init_transactions(TIMEOUT_S)
+            producer.begin_transaction()
+            for partition in range(PARTITIONS):
+                producer.produce(topic, VALUE, partition=partition)
+            producer.flush(TIMEOUT_S)
+            began_s = time.perf_counter()
+            os.kill(self._server.pids[shards[key_hash(topic) % len(shards)].leader - 1], signal.SIGKILL)
+            producer.commit_transaction(TIMEOUT_S)
+            if sum(not one.error() for one in reader.consume(PARTITIONS, TIMEOUT_S)) < PARTITIONS:
+                fail(f"{self._server.name} did not show the transaction after the loss of a node")
+            return time.perf_counter() - began_s
+
 
 def _send(producer: Producer, topic: str, seconds: float) -> int:
     """Send thousands of records for so long, at least one thousand; returns their number."""
@@ -151,7 +183,8 @@ def _rows(found: dict[str, dict[str, list[float]]], sync_ms: float) -> list[dict
         else "",
         LONG: bound(medians[LONG]["Kraft"], at_least=0.85),
         VISIBLE: bound(medians[VISIBLE]["Kraft"], at_most=round(5 * sync_ms + 5, 1)),
-        READING: "",
+        READING: bound(medians[READING]["Kraft"], at_most=NOISE),
+        FAILOVER: bound(medians[FAILOVER]["Kraft"], at_most=10),
     }
     return [{"what": what, **medians[what], "bound": text} for what, text in bounds.items()]
 
@@ -183,6 +216,8 @@ def main() -> None:
                     found[what][name].append(value)
             os.sync()
             syncs_s += fdatasync_s(folder, per_s=100, seconds=0.5)
+        for name in loads:  # noqa: PLC0206 - as above
+            found[FAILOVER][name].append(loads[name].failover_s())
     sync_ms = 1000 * median(syncs_s)
     show(f"Transactions; a bare fdatasync takes {sync_ms:.2f} ms", _rows(found, sync_ms), as_json=arguments.json)
 
