@@ -34,6 +34,7 @@ from api.http.protocol.in_flight import count_request_bytes
 from api.http.protocol.media import label_v2
 from api.http.protocol.replies import compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
+from api.http.reads.schema_registry import SCHEMA_REGISTRY, SchemaRegistry
 from api.http.routes import routes
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
@@ -70,6 +71,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     app[SEARCH_TURNS] = SearchTurns()
     group_series = app[GROUP_SERIES] = GroupSeries(context)
     loop_delay = app[LOOP_DELAY] = LoopDelay()
+    schema_registry = app[SCHEMA_REGISTRY] = SchemaRegistry(settings.schema_registry_url)
     add_routes(app, routes())
     app[KEPT] = {}
     allow_origins(app, settings, lambda: node.image)
@@ -81,6 +83,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
         await tails.close()
         await group_series.close()
         loop_delay.close()
+        await schema_registry.close()
         await context.close()
 
     app.on_cleanup.append(close)

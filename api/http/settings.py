@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from broker.configuration.config_keys import default_of
@@ -66,6 +66,8 @@ class HttpSettings:
     """Whose web pages may use the API as programs do (`http.allowed.origins`), in lower case."""
     receipts_have_date_times: bool = False
     """Whether receipts have RFC 3339 instead of milliseconds (`http.receipt.timestamp.format`)."""
+    schema_registry_url: str = field(default="", repr=False)
+    """Where the schemas of records are, perhaps with a user and a password; empty: nowhere."""
     needs_login: bool = False
     """Other machines reach the node: without access control, their clients must log in to do anything."""
     principal_of_certificate: Callable[[bytes], str] | None = None

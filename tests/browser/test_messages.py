@@ -197,7 +197,7 @@ HOSTILE = {
     "terminal": (text("\x1b[31mred \u202eevil"), "\u20391b\u203a[31mred \u2039202e\u203aevil"),
     "not-utf-8": (octets(b"\xff\xfe\x00abc"), "ff fe 00 61 62 63"),
     "schema-json": (octets(b"\0\0\0\0\x2a" + b'{"a":1}'), "schema 42"),
-    "schema-avro": (octets(b"\0\0\0\0\x2a\x06Ann"), "Only JSON can be read without it"),
+    "schema-avro": (octets(b"\0\0\0\0\x2a\x06Ann"), "knows no schema registry: set schema.registry.url"),
     "deep": (text("[" * 20_000 + "]" * 20_000), "▾["),
     "large": (text(json.dumps({"rows": [{"n": n, "text": "x" * 80} for n in range(90_000)]})), '"rows": ['),
     "gone": (None, "a deletion"),

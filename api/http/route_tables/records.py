@@ -6,7 +6,7 @@ from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRIT
 from api.http.access.quotas import READS, WRITES
 from api.http.atomic import atomic_batches, bodies
 from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH
-from api.http.reads import consume, fetch, fetched_records
+from api.http.reads import consume, fetch, fetched_records, schema_registry
 from api.http.reads.fetching import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
@@ -47,7 +47,7 @@ _STREAM: Final = fetched_records.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
-    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), *_log_bounds()]
+    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), _schema(), *_log_bounds()]
 
 
 def _writes() -> list[Route]:
@@ -193,6 +193,22 @@ def _streams() -> list[Route]:
         )
         for path, name, what in ((TOPIC, "streamRecords", "topic"), (PARTITION, "streamPartitionRecords", "partition"))
     ]
+
+
+def _schema() -> Route:
+    return Route(
+        "GET",
+        TOPIC + "/schemas/{schema_id}",
+        schema_registry.get_schema,
+        needs=READ_TOPIC,
+        name="getKraftRecordSchema",
+        summary="Get the schema that a record names from the node's schema registry.",
+        answers={200: schema_registry.RecordSchema},
+        errors={
+            404: "the topic or the schema does not exist, or the node knows no registry",
+            502: "the registry cannot be reached, or refuses the node",
+        },
+    )
 
 
 def _log_bounds() -> list[Route]:

@@ -20,6 +20,7 @@ PATH_PARTS: Final = {
     "topic": PathPart("The topic's name.", "orders"),
     "partition": PathPart("The partition's number, from 0.", 0, is_text=False),
     "broker_id": PathPart("The broker's `node.id`.", 1, is_text=False),
+    "schema_id": PathPart("The id in bytes 2 to 5 of a key or value that begins with 0.", 42, is_text=False),
     "config": PathPart("The setting's name.", "retention.ms"),
     "user": PathPart("The user's name.", "alice"),
     "group": PathPart("The consumer group's name.", "billing"),

@@ -1,5 +1,6 @@
 // The table of records, each in a line.
 
+import { avroText } from "./avro.js";
 import { badge, element } from "./elements.js";
 import { count, time } from "./format.js";
 import { hex, octetsOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
@@ -10,13 +11,13 @@ const PREVIEW_CHARACTERS = 300;
 const PREVIEW_OCTETS = 40;
 
 /** Returns `{root, records(), clear(), add(found, query)}`; `onOpen` and `onMove` are those of `createTable`. */
-export function createRecordList(partitions, { onOpen, onMove }) {
+export function createRecordList(topic, partitions, { onOpen, onMove }) {
   const columns = [
     { title: "Time", cell: (record) => time(record.timestamp), width: "200px", isWide: true },
     partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "60px" },
     { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: "110px" },
-    { title: "Key", cell: (record) => preview(record.key), width: "18%", class: "mono" },
-    { title: "Value", cell: (record) => preview(record.value), class: "mono" },
+    { title: "Key", cell: (record) => preview(topic, record.key), width: "18%", class: "mono" },
+    { title: "Value", cell: (record) => preview(topic, record.value), class: "mono" },
   ];
   const table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });
   let records = [];
@@ -41,7 +42,7 @@ export function createRecordList(partitions, { onOpen, onMove }) {
 }
 
 /** The beginning of a key or value, in one line. */
-function preview(part) {
+function preview(topic, part) {
   if (part === null) return element("span", { class: "muted" }, "–");
   if (part.type !== "BINARY" && part.data[0] !== "\0") return visible(part.data.slice(0, PREVIEW_CHARACTERS));
   const octets = octetsOf(part);
@@ -49,5 +50,9 @@ function preview(part) {
   const text = schema === null ? null : textOf(withoutSchema(octets));
   if (text !== null && /^\s*[{["]/.test(text)) return [badge(`schema ${schema}`), " ", visible(text.slice(0, PREVIEW_CHARACTERS))];
   const rest = hex((schema === null ? octets : withoutSchema(octets)).subarray(0, PREVIEW_OCTETS));
-  return schema === null ? rest : [badge(`schema ${schema}`), " ", rest];
+  if (schema === null) return rest;
+  const content = element("span", {}, rest);
+  const onDecoded = (decoded) => (content.textContent = visible(decoded.slice(0, PREVIEW_CHARACTERS)));
+  avroText(topic, schema, octets, PREVIEW_CHARACTERS).then(onDecoded, () => null); // the open record says why
+  return [badge(`schema ${schema}`), " ", content];
 }

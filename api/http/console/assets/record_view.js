@@ -1,5 +1,6 @@
 // One record: its key, value and headers, each as JSON, text or bytes.
 
+import { avroText } from "./avro.js";
 import { copyButton } from "./clipboard.js";
 import { badge, choice, element, show } from "./elements.js";
 import { bytes, count, time } from "./format.js";
@@ -35,9 +36,9 @@ export function createRecordView(topic, record, { onClose, actions }) {
       element("dt", {}, "Topic"),
       element("dd", {}, topic),
     ),
-    createPart("Key", record.key),
+    createPart(topic, "Key", record.key),
     record.headers.length > 0 && createHeaders(record.headers),
-    createPart("Value", record.value),
+    createPart(topic, "Value", record.value),
   );
 }
 
@@ -46,7 +47,7 @@ function textOfPart(part) {
   return part === null ? "" : part.data;
 }
 
-function createPart(title, part) {
+function createPart(topic, title, part) {
   if (part === null) {
     const what = title === "Key" ? "none" : "none: a deletion, where the topic is compacted";
     return element("section", {}, element("div", { class: "toolbar" }, element("h2", {}, title), element("span", { class: "muted" }, what)));
@@ -54,13 +55,24 @@ function createPart(title, part) {
   const octets = octetsOf(part);
   const schema = schemaOf(octets);
   const text = textOf(schema === null ? octets : withoutSchema(octets));
+  const json = text !== null && isJson(text) ? text : null;
+  const root = element("section", { class: title === "Value" && "value" });
+  const fill = (found, why) => show(root, createViews(title, octets, schema, found, why));
+  if (schema === null || json !== null) return fill({ text, json });
+  const without = (why) => fill({ text, json, isHexFirst: true }, `Written with schema ${schema}, but ${why}.`);
+  avroText(topic, schema, octets).then((decoded) => fill({ text: decoded, json: decoded }), (error) => without(error.message));
+  return without("that is not known yet");
+}
+
+/** `text` and `json`: null if the bytes are none. `why`: a line about them. */
+function createViews(title, octets, schema, { text, json, isHexFirst }, why) {
   const views = {
-    json: text !== null && isJson(text) && ["JSON", () => createJsonView(text)],
+    json: json !== null && ["JSON", () => createJsonView(json)],
     text: text !== null && ["Text", () => createTextView(text)],
     hex: ["Hex", () => createHexView(octets)],
   };
   const names = Object.keys(views).filter((name) => views[name]);
-  const first = schema !== null && !views.json ? "hex" : names[0];
+  const first = isHexFirst ? "hex" : names[0];
   const place = element("div", { class: "content" });
   const choose = (name) => show(place, views[name][1]());
   const head = element(
@@ -73,8 +85,7 @@ function createPart(title, part) {
     names.length > 1 && choice(`${title} as`, names.map((name) => [name, views[name][0]]), first, choose),
   );
   choose(first);
-  const why = schema !== null && !views.json && element("small", {}, `Written with schema ${schema} of a schema registry. Only JSON can be read without it.`);
-  return element("section", { class: title === "Value" && "value" }, head, why, place);
+  return [head, why && element("small", {}, why), place];
 }
 
 function createTextView(text) {

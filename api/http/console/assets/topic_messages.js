@@ -15,7 +15,7 @@ export async function openTopic(root, route, topic, signal) {
   const partitions = await findPartitions(topic, null, signal);
   const query = readQuery(route.query);
   if (!partitions.some((one) => one.id === query.partition)) query.partition = null;
-  const list = createRecordList(partitions, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
+  const list = createRecordList(topic, partitions, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
   const place = element("div", { class: "split" }, list.root);
   const reading = createReading(topic, query, list, signal);
   const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) }, "Live");

@@ -1,0 +1,104 @@
+"""A node gets the schemas of records from a schema registry, whatever that answers."""
+
+import asyncio
+import base64
+
+import pytest
+from aiohttp import web
+
+from api.http.reads import schema_registry as reads
+from cli.local.ports import free_ports
+from tests.api.http.conftest import quick
+from tests.api.http.schema_registries import schema_registry
+
+SCHEMAS = "/v3/clusters/-/topics/t/schemas"
+
+
+@pytest.fixture
+async def registry():
+    async with schema_registry() as made:
+        yield made
+
+
+@pytest.fixture
+def settings(registry):
+    return quick(schema_registry_url=registry.url)
+
+
+@pytest.fixture(autouse=True)
+async def topic(api):
+    await api.topic()
+
+
+async def test_a_schema_comes_with_all_that_it_refers_to_and_is_asked_for_once(api, registry):
+    registry.add(42, "Order", "a/b")
+    registry.add("a%2Fb", "int", "c")
+    registry.add("c", "long", "a/b")
+    expected = {"schema_id": 42, "schema_type": "AVRO", "schema": '"Order"', "references": ['"int"', '"long"']}
+    assert [expected] * 2 == [(await api("GET", f"{SCHEMAS}/42")).body for _ in range(2)]
+    login = f"Basic {base64.b64encode(b'kraft:s3cret').decode()}"
+    assert [login] * 3 == [request.headers["Authorization"] for request in registry.requests]
+
+
+async def test_only_the_last_schemas_are_kept(api, registry, monkeypatch):
+    monkeypatch.setattr(reads, "KEPT_BYTES_MAX", 100)
+    for schema_id in (1, 2, 2, 1):
+        registry.add(schema_id, "int")
+        assert 200 == (await api("GET", f"{SCHEMAS}/{schema_id}")).status
+    assert ["1", "2", "1"] == [request.path[-1] for request in registry.requests]
+
+
+@pytest.mark.parametrize(("schema_id", "status"), [("7", 404), ("-1", 400), ("..%2Fconfig", 400), ("2147483648", 400)])
+async def test_an_id_without_a_schema_is_refused(api, schema_id, status):
+    assert status == (await api("GET", f"{SCHEMAS}/{schema_id}")).status
+
+
+FAILURES = {
+    "status 401": {"status": 401, "text": "s3cret"},
+    "status 302": {"status": 302, "headers": {"Location": "/schemas/ids/1"}},
+    "something else than a schema": {"text": "<html>s3cret"},
+    "more than 1,048,576 bytes": {"text": " " * 1_100_000},
+    "did not answer": None,
+}
+
+
+@pytest.mark.parametrize("problem", FAILURES)
+async def test_a_failure_of_the_registry_is_named_and_not_kept(api, registry, problem, monkeypatch):
+    is_over = asyncio.Event()
+
+    async def fail():
+        if FAILURES[problem] is None:
+            await is_over.wait()
+        return web.Response(**FAILURES[problem] or {})
+
+    registry.answers["/schemas/ids/42"] = fail
+    with monkeypatch.context() as patch:
+        if FAILURES[problem] is None:
+            patch.setattr(reads, "ANSWER_S", 0.01)
+        answer = await api("GET", f"{SCHEMAS}/42")
+    is_over.set()
+    assert 502 == answer.status
+    assert problem in answer.body["message"]
+    assert "s3cret" not in answer.body["message"]
+    registry.add(42, "int")
+    assert 200 == (await api("GET", f"{SCHEMAS}/42")).status
+
+
+async def test_references_have_an_end(api, registry, monkeypatch):
+    monkeypatch.setattr(reads, "REFERENCES_MAX", 1)
+    registry.add(42, "int", "a", "b")
+    registry.add("b", "int")
+    assert "more than 1 others" in (await api("GET", f"{SCHEMAS}/42")).body["message"]
+
+
+@pytest.mark.parametrize("settings", [quick()], ids=[""])
+async def test_without_a_registry_the_answer_names_the_setting(api):
+    answer = await api("GET", f"{SCHEMAS}/42")
+    assert (404, True) == (answer.status, "set schema.registry.url" in answer.body["message"])
+
+
+async def test_a_registry_that_is_down_is_named():
+    client = reads.SchemaRegistry(f"http://127.0.0.1:{free_ports(1)[0]}")
+    with pytest.raises(reads.ApiError, match="cannot be reached"):
+        await client.find(42)
+    await client.close()
