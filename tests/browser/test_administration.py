@@ -96,6 +96,22 @@ async def test_a_topic_whose_name_looks_like_a_path_works(tab, cluster):
     await expect(tab.get_by_role("heading", level=1)).to_have_text("Topics / ...v3.clusters.-")
 
 
+@pytest.mark.long
+async def test_a_topic_named_like_all_topics_shows_only_its_own_settings(tab, cluster):
+    create(cluster, "-")
+    create(cluster, "beside")
+    await tab.goto(address(cluster, "/console/topics?topic=-&show=settings"))
+    await tab.get_by_placeholder("Search settings").fill("segment.jitter.ms")
+    await expect(tab.get_by_role("grid", name="Settings")).to_have_attribute("aria-rowcount", "2")
+
+
+@pytest.mark.long
+async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab, cluster):
+    """`consumer-groups/./offsets` would be the group `offsets`."""
+    await tab.goto(address(cluster, "/console/groups?group=."))
+    await expect(tab.get_by_role("alert").first).to_contain_text("use the command line")
+
+
 async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
     create(cluster, "kept")
     await tab.goto(address(cluster, "/console/topics?topic=kept&show=settings"))

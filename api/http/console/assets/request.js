@@ -68,6 +68,7 @@ export function addressOf(operation, parameters = {}) {
   const path = OPERATIONS[operation][1].replace(/\{(\w+)\}/g, (_, name) => {
     const value = left[name];
     delete left[name];
+    if (/^\.\.?$/.test(value)) throw new Error(`A browser cannot ask for the name "${value}": use the command line.`);
     return encodeURIComponent(value);
   });
   const query = new URLSearchParams(Object.entries(left).filter(([, value]) => value !== null && value !== undefined));

@@ -62,6 +62,7 @@ export function openTopic(root, route, topic) {
   }
 
   async function loadRates(signal) {
+    if (topic === "-") return chart.root.remove(); // its address is that of all topics
     const { samples } = await call("getKraftTopicRates", { topic }, { signal });
     const series = [{ name: "", points: samples.map((one) => [one.timestamp, one.records_in_per_s]) }];
     chart.setSeries(series, lastHour(series));

@@ -22,7 +22,7 @@ export function createSettings(topic) {
     onOpen: async (setting) => (await change(topic, setting)) && load(),
     columns: [
       { title: "Setting", cell: (one) => element("code", { title: one.name }, one.name), order: (one) => one.name, width: "min(270px, 50vw)" },
-      { title: "Value", cell: (one) => [valueText(one.name, one.value), " ", one.source === OWN && badge("set here", "good")], width: "min(230px, 40vw)" },
+      { title: "Value", cell: (one) => [valueText(one.name, one.value), " ", one.source === OWN && badge("set here", "good")], width: "min(270px, 40vw)" },
       { title: "Meaning", cell: (one) => element("span", { title: one.documentation }, prose(one.documentation)), isWide: true },
     ],
   });
@@ -35,6 +35,7 @@ export function createSettings(topic) {
   function load() {
     return attempt(place, async () => {
       settings = (await call("listKafkaTopicConfigs", { topic }, { signal: ending.signal })).data;
+      settings = settings.filter((one) => one.topic_name === topic); // "-" also stands for all topics
       settings.sort((one, other) => (other.source === OWN) - (one.source === OWN) || (one.name < other.name ? -1 : 1));
       show(place, table.root);
       showRows();
