@@ -16,7 +16,7 @@ const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
  * [from, to])` takes points `[ms, value]` in order; a null value is a gap.
  */
 export function createChart({ title, format, base = 1000 }) {
-  const plot = drawing("svg", { role: "img", height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
+  const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
   const values = element("span", { class: "values" });
   const root = element("figure", { class: "chart" }, element("figcaption", {}, element("h2", {}, title), values), plot);
   let series = [];

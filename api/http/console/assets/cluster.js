@@ -47,12 +47,12 @@ export function open(root) {
   const nodes = createTable({
     label: "Nodes",
     columns: [
-      { title: "Node", cell: nodeCell, order: (one) => one.broker_id, width: "min(200px, 50vw)" },
+      { title: "Node", cell: nodeCell, order: (one) => one.broker_id, width: "min(220px, 58vw)" },
       { title: "Address", cell: (one) => `${one.host}:${one.port}`, isWide: true },
       { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "Partitions whose writes it takes" },
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
       { title: "Behind", cell: (one) => (one.out_of_sync_replicas_count ? badge(count(one.out_of_sync_replicas_count), "warning") : "0"), isNumber: true, isWide: true, width: "75px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
-      { title: "Disk", cell: diskCell, width: "min(210px, 44vw)", hint: "Space used, over all log directories" },
+      { title: "Disk", cell: diskCell, width: "min(210px, 32vw)", hint: "Space used, over all log directories" },
     ],
   });
 

@@ -84,7 +84,7 @@ function contents(operation, document) {
       "details",
       { open: !isError && Boolean(text) },
       element("summary", {}, element("b", {}, status), " ", prose(description), mediaType && element("small", {}, ` ${mediaType}`)),
-      text && element("pre", {}, text),
+      text && element("pre", { tabindex: "0" }, text),
     );
   });
   return [

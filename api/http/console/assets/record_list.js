@@ -14,9 +14,9 @@ const PREVIEW_OCTETS = 40;
 export function createRecordList(topic, partitions, { onOpen, onMove }) {
   const columns = [
     { title: "Time", cell: (record) => time(record.timestamp), width: "200px", isWide: true },
-    partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "60px" },
-    { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: "110px" },
-    { title: "Key", cell: (record) => preview(topic, record.key), width: "18%", class: "mono" },
+    partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "min(60px, 12vw)" },
+    { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: "min(110px, 22vw)" },
+    { title: "Key", cell: (record) => preview(topic, record.key), width: "22%", class: "mono" },
     { title: "Value", cell: (record) => preview(topic, record.value), class: "mono" },
   ];
   const table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });

@@ -62,7 +62,7 @@ export function createTrial(operation, document) {
     { class: "trial", onsubmit: send, oninput: showCommand },
     inputs.length > 0 && element("div", { class: "columns" }, inputs),
     body && field(["Body ", element("small", {}, mediaType)], body),
-    content?.schema && mediaType.endsWith("json") && element("details", {}, element("summary", {}, "All fields of the body"), element("pre", {}, plainType(content.schema, document))),
+    content?.schema && mediaType.endsWith("json") && element("details", {}, element("summary", {}, "All fields of the body"), element("pre", { tabindex: "0" }, plainType(content.schema, document))),
     command,
     element("div", {}, button),
     answer,
