@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 SLICE_S: Final = 0.0005
 """Another request takes several turns of the loop, and waits for as many slices."""
-PIECES_AT_ONCE: Final = 40
+PIECES_AT_ONCE: Final = 20
+BLOCK_BYTES: Final = 32 * 1024
+"""The text stays in blocks of about this size: to join and send megabytes at once holds the loop for milliseconds."""
 TOTAL: Final = "_total"
 _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
@@ -121,13 +123,16 @@ def labels_of(**labels: str) -> str:
     return f"{{{','.join(pairs)}}}" if pairs else ""
 
 
-async def exposition(families: Iterable[Family], form: Format, turns: LoopTurns) -> bytes:
-    """Return the text of all families."""
-    pieces = []
+async def exposition(families: Iterable[Family], form: Format, turns: LoopTurns) -> list[bytes]:
+    """Return the text of all families, in blocks."""
+    blocks, block = [], bytearray()
     for family in families:
         for text in family.text(form):
-            pieces.append(text.encode(errors="replace"))
+            block += text.encode(errors="replace")
+            if len(block) >= BLOCK_BYTES:
+                blocks.append(bytes(block))
+                block.clear()
             await turns.pause_if_due()
     if form is Format.OPEN_METRICS:
-        pieces.append(b"# EOF\n")
-    return b"".join(pieces)
+        block += b"# EOF\n"
+    return [*blocks, bytes(block)]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from broker.groups.shard import GroupShard
 
 SERIES_MAX: Final = 10_000
-AT_ONCE: Final = 250
+AT_ONCE: Final = 50
 PAUSE_S: Final = 10.0
 PAUSE_FACTOR: Final = 20
 """With many topics a round takes long: then the pause grows, and the rounds take a twentieth of the time at most."""
@@ -101,17 +101,19 @@ class GroupSeries:
 
     async def _find(self) -> list[_Found]:
         turns, committed = LoopTurns(), list[_CommittedOffset]()
+        by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
             for group_id, group in list(shard.core.groups.items()):
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
-                committed += [_CommittedOffset(shard, shown, one, at.offset) for one, at in group.offsets]
+                for one, at in list(group.offsets):
+                    committed.append(_CommittedOffset(shard, shown, one, at.offset))
+                    by_topic.setdefault(one.topic, set()).add(one)
+                    await turns.pause_if_due()
                 await turns.pause_if_due()
-        by_topic: dict[str, set[TopicPartition]] = {}
-        for one in committed:
-            by_topic.setdefault(one.partition.topic, set()).add(one.partition)
         states: States = {}
         for partitions in by_topic.values():
             states |= await states_of(self._context, partitions, as_node=True)
+            await turns.pause_if_due()
         return await self._series(committed, states, turns)
 
     async def _series(self, committed: list[_CommittedOffset], states: States, turns: LoopTurns) -> list[_Found]:

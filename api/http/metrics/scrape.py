@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+from aiohttp import web
 
 from api.http.metrics.exposition import Format, LoopTurns, exposition
 from api.http.metrics.group_series import GROUP_SERIES
@@ -12,19 +14,17 @@ from api.http.metrics.partition_series import partition_families
 from api.http.metrics.quorum_series import quorum_families
 from api.http.metrics.request_series import request_families
 from api.http.metrics.transaction_series import transaction_families
+from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import negotiate
-from api.http.protocol.replies import body_reply
+from api.http.protocol.replies import accepts_gzip, gzip_stream
 from api.http.routing.context import context_of
-
-if TYPE_CHECKING:
-    from aiohttp import web
 
 _FORMATS: Final = {form.value.partition(";")[0]: form for form in Format}
 METRICS: Final = dict.fromkeys(_FORMATS, bytes)
 """What the answer can be, by media type."""
 
 
-async def get_metrics(request: web.Request) -> web.Response:
+async def get_metrics(request: web.Request) -> web.StreamResponse:
     form = _FORMATS[negotiate(request, *_FORMATS)]
     context, turns = context_of(request), LoopTurns()
     loop_delay = request.app[LOOP_DELAY]
@@ -38,4 +38,32 @@ async def get_metrics(request: web.Request) -> web.Response:
         *quorum_families(context.node),
         *await node_families(context, loop_delay),
     ]
-    return body_reply(await exposition(families, form, turns), content_type=form.value)
+    blocks = await exposition(families, form, turns)
+    families.clear()  # a client that reads slowly holds only the blocks
+    answer = web.StreamResponse(headers={"Content-Type": form.value, "Vary": "Accept-Encoding"})
+    if accepts_gzip(request.headers.get("Accept-Encoding")):
+        answer.headers["Content-Encoding"] = "gzip"
+        blocks = await _compress(blocks, turns)
+    if context.is_draining:
+        answer.force_close()
+    await _send(request, answer, blocks, turns)
+    return answer
+
+
+async def _compress(blocks: list[bytes], turns: LoopTurns) -> list[bytes]:
+    stream, compressed = gzip_stream(), []
+    for block in blocks:
+        compressed.append(stream.compress(block))
+        await turns.pause_if_due()
+    return [*compressed, stream.flush()]
+
+
+async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[bytes], turns: LoopTurns) -> None:
+    answer.content_length = size_bytes = sum(map(len, blocks))
+    request_bytes().set_answer(size_bytes)
+    await answer.prepare(request)
+    if request.method != "HEAD":
+        for block in filter(None, blocks):
+            await answer.write(block)
+            await turns.pause_if_due()
+    await answer.write_eof()

@@ -57,8 +57,12 @@ async def compress(request: web.Request, response: web.StreamResponse) -> None:
 
 
 def gzip(body: bytes) -> bytes:
-    stream = zlib.compressobj(1, zlib.DEFLATED, _GZIP_WINDOW)
+    stream = gzip_stream()
     return stream.compress(body) + stream.flush()
+
+
+def gzip_stream() -> zlib._Compress:
+    return zlib.compressobj(1, zlib.DEFLATED, _GZIP_WINDOW)
 
 
 def accepts_gzip(accept_encoding: str | None) -> bool:

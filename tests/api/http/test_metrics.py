@@ -1,17 +1,21 @@
 """`/metrics` of three real nodes, read with Prometheus' own library and compared with what was written and read."""
 
 import asyncio
+import random
 import re
 from collections import defaultdict
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
+from aiohttp.http_writer import StreamWriter
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from prometheus_client import parser
 from prometheus_client.openmetrics import parser as openmetrics_parser
 
 from api.http.metrics import group_series, partition_series
+from api.http.metrics import scrape as scraping
+from api.http.metrics.exposition import gauge, labels_of
 from broker.replication import replica_role
 from tests.api.http.real_groups import group_cluster
 from tests.clusters import until
@@ -272,6 +276,32 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
         asked = set(re.findall(r"\b(?:kafka|kraft|process)_\w+", (DOCS / name).read_text()))
         assert set() == asked - served, name
         assert len(asked) >= 8
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+async def test_a_large_scrape_is_sent_in_blocks(tmp_path, monkeypatch, encoding):
+    """To join and send all at once holds the loop."""
+    many = gauge("many", "Many series.")
+    for number in range(300):
+        many.add(number, labels_of(name=random.Random(number).randbytes(500).hex()))
+    monkeypatch.setattr(scraping, "quorum_families", lambda _node: [many])
+    sizes = []
+
+    def measured(write):
+        def write_and_measure(writer, data=b"", **options):
+            sizes.append(len(data))
+            return write(writer, data, **options)
+
+        return write_and_measure
+
+    for name in ("write", "write_eof"):
+        monkeypatch.setattr(StreamWriter, name, measured(getattr(StreamWriter, name)))
+    async with group_cluster(tmp_path, size=1) as api:
+        assert 200 == (await api("HEAD", "/metrics")).status
+        answer = await api("GET", "/metrics", headers={"Accept-Encoding": encoding} | PROMETHEUS)
+    assert encoding == answer.headers.get("Content-Encoding", "identity")
+    assert (300, b"# EOF\n") == (answer.body.count(b"\nmany{"), answer.body[-6:])
+    assert max(sizes) < 100_000 < sum(sizes)
 
 
 async def test_names_without_bound_are_summed(api, monkeypatch):
