@@ -3,14 +3,13 @@
 The stored bytes of uncompressed batches hold keys and values as they are, so one search through many batches decides
 whether any needs a look. Compressed batches are decompressed first, large ones in a thread. Of a node's searches,
 `AT_ONCE` work at a time, in turns of one slice. Each pauses after its slice, longer while the node has requests to
-answer, so that a search hardly delays them.
+answer, so that a search hardly delays them. Work on single batches and records is divided further, by its time.
 """
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import contextmanager
-from functools import partial
 from time import thread_time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -18,6 +17,8 @@ import msgspec
 from aiohttp import web
 
 from api.http.protocol.errors import bad_request
+from api.http.reads.fetched_records import RecordRuns, records_in
+from metadata.integers import MAX_INT64
 from wire.compression import Compression, decompress
 from wire.errors import RefusedError
 from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_END, RecordBatch, iterate_batches
@@ -25,6 +26,7 @@ from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_EN
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from api.http.reads.fetching import Batches
     from wire.records import Record
 
 AT_ONCE: Final = 2
@@ -33,10 +35,11 @@ PAUSE_S: Final = 0.0025
 BUSY_PAUSE_S: Final = 0.015
 BUSY_S: Final = 0.0003
 """So much other work in a pause means that the node has requests to answer."""
-WORK_BYTES_MAX: Final = 128 * 1024
-"""Then other requests come between, while single batches are searched."""
-BATCH_WORK_BYTES: Final = 1024
-"""A batch costs about as much time as the search through so many bytes."""
+WORK_S: Final = 0.002
+"""After so much work on single batches and records, a search pauses."""
+BUSY_WORK_S: Final = 0.00025
+WORK_PAUSE_S: Final = 0.001
+RECORDS_AT_ONCE: Final = 50
 THREAD_BYTES_MIN: Final = 16 * 1024
 """From here on decompression takes longer than the way to a thread and back."""
 
@@ -52,8 +55,12 @@ class JsonValue(NamedTuple):
     path: tuple[str, ...]
     text: str
 
+    def may_be_in(self, data: bytes) -> bool:
+        """A JSON text may have escapes instead of any character."""
+        return self.text.encode(errors="replace") in data or b"\\" in data
+
     def is_in(self, document: bytes | None) -> bool:
-        if document is None:
+        if document is None or not self.may_be_in(document):
             return False
         found = msgspec.Raw(document)
         try:
@@ -96,8 +103,7 @@ class RecordFilter(NamedTuple):
         data = bytes(stored)
         if not all(text is None or text in data for text in (self.contains, self.key)):
             return False
-        # A JSON text may have escapes instead of any character.
-        return self.json is None or self.json.text.encode(errors="replace") in data or b"\\" in data
+        return self.json is None or self.json.may_be_in(data)
 
 
 def _parse_json_value(text: str) -> JsonValue:
@@ -113,6 +119,10 @@ class SearchTurns:
     def __init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._search_s = 0.0
+        self._paused_at_s = 0.0
+        """What `_search_s` was at the last pause."""
+        self._is_busy = False
+        """Whether the node answered requests in the pause after the last slice."""
 
     @contextmanager
     def counting(self) -> Iterator[None]:
@@ -128,11 +138,33 @@ class SearchTurns:
         async with self._turns:
             await asyncio.sleep(0)  # other requests come between the read and the search
             found = await batches_to_parse(data, wanted, self)
-            others_s = self._others_s()
+            self._paused_at_s, others_s = self._search_s, self._others_s()
             await asyncio.sleep(PAUSE_S)
-            if self._others_s() - others_s > BUSY_S:
+            self._is_busy = self._others_s() - others_s > BUSY_S
+            if self._is_busy:
                 await asyncio.sleep(BUSY_PAUSE_S)
             return found
+
+    async def matches_in(self, batches: Batches, wanted: RecordFilter) -> tuple[RecordRuns, int]:
+        """As `records_in`, with only the records that match, when it is this search's turn."""
+        async with self._turns:
+            with self.counting():
+                runs, following = records_in(batches, max_records=MAX_INT64)
+            return [(kind, await self._select(records, wanted)) for kind, records in runs], following
+
+    async def _select(self, records: list[Record], wanted: RecordFilter) -> list[Record]:
+        found: list[Record] = []
+        for start in range(0, len(records), RECORDS_AT_ONCE):
+            await self.pause_if_due()
+            with self.counting():
+                found += filter(wanted.matches, records[start : start + RECORDS_AT_ONCE])
+        return found
+
+    async def pause_if_due(self) -> None:
+        """Pause after enough work. One turn of the loop is too short: requests take several, and use threads."""
+        if self._search_s - self._paused_at_s >= (BUSY_WORK_S if self._is_busy else WORK_S):
+            self._paused_at_s = self._search_s
+            await asyncio.sleep(WORK_PAUSE_S)
 
     def _others_s(self) -> float:
         return thread_time() - self._search_s
@@ -147,13 +179,9 @@ async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter, turns
         if not has_compressed_batch(stored) and not wanted.may_match(stored):
             return []
     found = []
-    work_bytes = 0
     for batch in iterate_batches(stored):
-        work_bytes += BATCH_WORK_BYTES + batch.size_bytes
-        if work_bytes > WORK_BYTES_MAX:
-            work_bytes = 0
-            await asyncio.sleep(0)
-        if await _may_match(batch, wanted):
+        await turns.pause_if_due()
+        if await _may_match(batch, wanted, turns):
             found.append(batch)
     return found
 
@@ -167,12 +195,14 @@ def has_compressed_batch(stored: bytes) -> bool:
     return False
 
 
-async def _may_match(batch: RecordBatch, wanted: RecordFilter) -> bool:
-    data = batch.buffer[HEADER_BYTES:]
-    if not batch.attributes & CODEC_MASK:
-        return wanted.may_match(data)
-    search = partial(_may_match_compressed, batch.attributes & CODEC_MASK, bytes(data), wanted)
-    return await asyncio.to_thread(search) if len(data) > THREAD_BYTES_MIN else search()
+async def _may_match(batch: RecordBatch, wanted: RecordFilter, turns: SearchTurns) -> bool:
+    with turns.counting():
+        data, codec = batch.buffer[HEADER_BYTES:], batch.attributes & CODEC_MASK
+        if not codec:
+            return wanted.may_match(data)
+        if len(data) <= THREAD_BYTES_MIN:
+            return _may_match_compressed(codec, bytes(data), wanted)
+    return await asyncio.to_thread(_may_match_compressed, codec, bytes(data), wanted)
 
 
 def _may_match_compressed(codec: int, data: bytes, wanted: RecordFilter) -> bool:

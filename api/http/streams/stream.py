@@ -193,16 +193,17 @@ class RecordStream:
         held = request_bytes()
         held.set_answer(len(batches.data))
         try:
-            runs, following = records_in(batches, max_records=MAX_INT64)
+            if (wanted := self._options.wanted) is None:
+                runs, following = records_in(batches, max_records=MAX_INT64)
+            else:
+                runs, following = await self._request.app[SEARCH_TURNS].matches_in(batches, wanted)
         except ApiError as error:
             if (gap := self._reader.on_error(at, error)) is not None:
                 await self._send_gap(gap)
             return
-        wanted = self._options.wanted
         for timestamp_type, records in runs:
-            matching = records if wanted is None else [record for record in records if wanted.matches(record)]
-            for start in range(0, len(matching), RECORDS_AT_ONCE):
-                await self._send_records(at, [(timestamp_type, matching[start : start + RECORDS_AT_ONCE])])
+            for start in range(0, len(records), RECORDS_AT_ONCE):
+                await self._send_records(at, [(timestamp_type, records[start : start + RECORDS_AT_ONCE])])
         self._reader.offsets[at] = following
         held.set_answer(0)
 
@@ -248,6 +249,7 @@ class RecordStream:
         hits = await self._request.app[SEARCH_TURNS].search(batches.data, self._options.wanted)
         self._check_connected()
         for batch in hits:
+            self._check_connected()
             await self._send_piece(Piece(at, batches._replace(data=batch.buffer, next_offset=batch.next_offset)))
         held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset

@@ -210,6 +210,26 @@ async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     assert len(searched) <= seen + 1 < 300
 
 
+async def test_other_work_comes_between_while_a_search_looks_at_records_that_nearly_match(api, monkeypatch):
+    monkeypatch.setattr(search, "WORK_S", search.BUSY_WORK_S)
+    await api.topic()
+    await send(api, *[b'{"a":"needle"}'] * 5000)
+    loop, matches = asyncio.get_running_loop(), search.RecordFilter.matches
+    in_a_row = [0]
+
+    def count(wanted, record):
+        if not in_a_row[-1]:
+            loop.call_soon(in_a_row.append, 0)
+        in_a_row[-1] += 1
+        return matches(wanted, record)
+
+    monkeypatch.setattr(search.RecordFilter, "matches", count)
+    answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&json=b:needle", headers=NDJSON)
+    assert ["start", "end"] == [line["event"] for line in answer.body if line["event"] != "progress"]
+    assert 5000 == sum(in_a_row)
+    assert max(in_a_row) <= 2000
+
+
 async def test_a_gap_is_shown(api):
     """Records that are gone, or that this disk has lost, leave a stream neither silent nor stuck."""
     await api.topic()
