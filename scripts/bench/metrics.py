@@ -1,5 +1,6 @@
 """What `/metrics` costs: a scrape of 2,000 partitions, and the counting beside a produce.
 
+A group has committed an offset in each partition, and scrapes ask for gzip, as those of Prometheus do.
 While a scrape runs, another connection asks for `/healthz` again and again: its longest wait shows how long the node's
 loop is held. The counting is timed here, with the node's own code, and set against the CPU that the node's loop spends
 on a produce of one small batch in the same run; larger requests cost more and are counted alike.
@@ -16,7 +17,7 @@ from logstore.log_answers import AppendResult
 from scripts.bench.access import loop_cpu_s
 from scripts.bench.kafka_producer import PRODUCE_VERSION, KafkaConnection, Leaders, produce_request
 from scripts.bench.nodes import Node, cluster
-from scripts.bench.raw_http import expect
+from scripts.bench.raw_http import encode_request, expect
 from scripts.bench.replication import batch_of, kafka_port
 from scripts.bench.report import bound, parser, show
 from scripts.bench.startup import make_partitions
@@ -36,18 +37,34 @@ SWITCH_INTERVAL_S: Final = 0.0001
 """By default one of this process's threads may keep the other from its answer for 5 ms."""
 SCRAPE_INTERVAL_S: Final = 15
 """As Prometheus is mostly set."""
+PLAIN: Final = encode_request("GET", "/metrics")
+GZIPPED: Final = PLAIN.replace(b"\r\n\r\n", b"\r\nAccept-Encoding: gzip\r\n\r\n")
+LIVENESS: Final = encode_request("GET", "/healthz")
+LAGS_S_MAX: Final = 60
+
+
+def commit_all(node: Node) -> None:
+    """Commit an offset in each partition, and wait until scrapes have the lags."""
+    offsets = [{"topic_name": f"many-{n // 100}", "partition_id": n % 100, "offset": 0} for n in range(PARTITIONS)]
+    with node.connect() as connection:
+        expect(connection.post("/v3/clusters/-/consumer-groups/bench/offsets:commit", {"offsets": offsets}), 200)
+        deadline_s = time.monotonic() + LAGS_S_MAX
+        while bytes(connection.ask(PLAIN).body).count(b"\nkafka_consumergroup_lag{") < PARTITIONS:
+            if time.monotonic() > deadline_s:
+                sys.exit(f"bench: /metrics lacks lags after {LAGS_S_MAX} s")
+            time.sleep(0.1)
 
 
 def scrape(node: Node) -> tuple[float, float]:
     """Return the milliseconds of a scrape, and the CPU seconds of the node's loop."""
     with node.connect() as connection:
         before_s, began_s = loop_cpu_s(node), time.perf_counter()
-        expect(connection.get("/metrics"), 200)
+        expect(connection.ask(GZIPPED), 200)
         return 1000 * (time.perf_counter() - began_s), loop_cpu_s(node) - before_s
 
 
-def longest_wait_ms(node: Node, path: str) -> float:
-    """Return the longest wait of small requests on another connection while the node answers `path`."""
+def longest_wait_ms(node: Node, request: bytes) -> float:
+    """Return the longest wait of small requests on another connection while the node answers `request`."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     waits: list[float] = []
     is_over = threading.Event()
@@ -56,14 +73,14 @@ def longest_wait_ms(node: Node, path: str) -> float:
         with node.connect() as connection:
             while not is_over.is_set():
                 began_s = time.perf_counter()
-                expect(connection.get("/healthz"), 200)
+                expect(connection.ask(LIVENESS), 200)
                 waits.append(1000 * (time.perf_counter() - began_s))
 
     watcher = threading.Thread(target=watch)
     watcher.start()
     with node.connect() as connection:
         for _ in range(10):
-            expect(connection.get(path), 200)
+            expect(connection.ask(request), 200)
     is_over.set()
     watcher.join()
     return max(waits)
@@ -106,20 +123,24 @@ def main() -> None:
     with cluster(directory=chosen.directory) as made:
         node = made.nodes[0]
         make_partitions(node, PARTITIONS)
-        scrape(node)
+        commit_all(node)
         scrapes = [scrape(node) for _ in range(SCRAPES)]
-        held_ms = statistics.median(longest_wait_ms(node, "/metrics") for _ in range(ROUNDS))
-        idle_ms = statistics.median(longest_wait_ms(node, "/healthz") for _ in range(ROUNDS))
+        held_ms, plain_ms, idle_ms = (
+            statistics.median(longest_wait_ms(node, request) for _ in range(ROUNDS))
+            for request in (GZIPPED, PLAIN, LIVENESS)
+        )
         produce_s = produce_cpu_s(node)
         share = counting_s() / produce_s
     scrape_ms, cpu_s = (statistics.median(column) for column in zip(*scrapes, strict=True))
     rows = [
         row(f"scrape of {PARTITIONS:,} partitions, ms", scrape_ms, SCRAPE_MS_MAX),
-        row("its CPU, of one core with a scrape every 15 s", cpu_s / SCRAPE_INTERVAL_S, SHARE_MAX),
+        row("its CPU, of one core with a scrape every 15 s", cpu_s / SCRAPE_INTERVAL_S),
         row("longest wait of other requests during scrapes, ms", held_ms, HELD_MS_MAX),
+        row("the same without gzip, ms", plain_ms, HELD_MS_MAX),
         row("the same without scrapes, ms", idle_ms),
         row("CPU of a produce, us", 1e6 * produce_s),
-        row("counting, share of that", share, SHARE_MAX),
+        row("counting, share of that", share),
+        row("counting and scrapes, share of a busy node's CPU", share + cpu_s / SCRAPE_INTERVAL_S, SHARE_MAX),
     ]
     show("What /metrics costs", rows, as_json=chosen.json)
 
