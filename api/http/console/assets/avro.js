@@ -3,7 +3,7 @@
 import { toBase64, withoutSchema } from "./octets.js";
 import { call } from "./request.js";
 
-const TEXT_MAX = 30_000_000; // some bytes may stand for any number of nulls
+const textMax = (bytes) => Math.min(30e6, 1e6 + 100 * bytes); // some bytes may stand for any number of nulls
 const FAILED_MS = 10_000;
 const schemas = new Map();
 
@@ -50,7 +50,7 @@ function decode(root, octets, wanted) {
 
   function add(part) {
     text += part;
-    if (text.length > (wanted ?? TEXT_MAX)) throw new Error("they make too long a text");
+    if (text.length > (wanted ?? textMax(octets.length))) throw new Error("they make too long a text");
   }
 
   function take(length) {
