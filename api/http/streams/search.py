@@ -39,6 +39,8 @@ WORK_S: Final = 0.002
 """After so much work on single batches and records, a search pauses."""
 BUSY_WORK_S: Final = 0.00025
 WORK_PAUSE_S: Final = 0.001
+BUSY_FACTOR: Final = 6
+"""On a busy node the pause is so many times the work: to parse a large batch takes milliseconds."""
 RECORDS_AT_ONCE: Final = 50
 THREAD_BYTES_MIN: Final = 16 * 1024
 """From here on decompression takes longer than the way to a thread and back."""
@@ -162,9 +164,10 @@ class SearchTurns:
 
     async def pause_if_due(self) -> None:
         """Pause after enough work. One turn of the loop is too short: requests take several, and use threads."""
-        if self._search_s - self._paused_at_s >= (BUSY_WORK_S if self._is_busy else WORK_S):
+        worked_s = self._search_s - self._paused_at_s
+        if worked_s >= (BUSY_WORK_S if self._is_busy else WORK_S):
             self._paused_at_s = self._search_s
-            await asyncio.sleep(WORK_PAUSE_S)
+            await asyncio.sleep(min(BUSY_FACTOR * worked_s, BUSY_PAUSE_S) if self._is_busy else WORK_PAUSE_S)
 
     def _others_s(self) -> float:
         return thread_time() - self._search_s
