@@ -21,6 +21,7 @@ from broker.configuration.config_keys import (
 )
 from broker.configuration.config_rules import assemble
 from broker.configuration.config_values import ConfigError, Listener
+from broker.configuration.declaration import HIDDEN
 from broker.configuration.listener_keys import LISTENER_KEYS, has_escapes, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 
@@ -49,7 +50,8 @@ def load_config(
             settings[setting.key] = setting
     values, topic_defaults = _parse(settings)
     config = assemble(values, topic_defaults, settings, warnings)
-    stated = {key: setting.value for key, setting in settings.items() if not is_secret(key)}
+    hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
+    stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
     return replace(config, stated=stated), warnings
 
 

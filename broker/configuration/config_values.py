@@ -200,6 +200,13 @@ def key_set_url(text: str) -> str:
     raise ValueError("https://host/path or file:/path; http:// only for this machine")
 
 
+def http_url(text: str) -> str:
+    parts = urlsplit(text)
+    if parts.scheme in ("http", "https") and parts.hostname and not (parts.query or parts.fragment or "," in text):
+        return text
+    raise ValueError("one address, as https://host:port or https://user:password@host:port")
+
+
 def principals(text: str) -> tuple[str, ...]:
     """Kafka's list of principals: `User:admin;User:ops`. Semicolons separate, since distinguished names have commas."""
     names = tuple(name.strip() for name in text.split(";") if name.strip())

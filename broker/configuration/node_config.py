@@ -11,8 +11,17 @@ from typing import Final
 
 from broker.access.listener_security import ListenerSecurity
 from broker.access.token_settings import TokenSettings
-from broker.configuration.config_values import Integer, Listener, choice, host_names, origins, principals, word
-from broker.configuration.declaration import dynamic_setting, setting, switch
+from broker.configuration.config_values import (
+    Integer,
+    Listener,
+    choice,
+    host_names,
+    http_url,
+    origins,
+    principals,
+    word,
+)
+from broker.configuration.declaration import HIDDEN, dynamic_setting, setting, switch
 from broker.configuration.listener_tls import ClientAuth, ListenerTls
 from broker.configuration.part_settings import (
     CleaningSettings,
@@ -123,6 +132,11 @@ class NodeConfig:
         "http.receipt.timestamp.format", choice("ms", "date-time"), "ms",
         "How receipts of written records have their `timestamp`: `ms` since 1970, or `date-time` (RFC 3339), which "
         "clients need that are made from Confluent's OpenAPI document.", kind="choice",
+    )
+    schema_registry_url: str = setting(
+        "schema.registry.url", http_url, "",
+        "A schema registry, with which the console shows Avro: `https://user:password@host:8081`, or without a user.",
+        default_text="none", kind=HIDDEN,
     )
     http_header_timeout_ms: int = setting(  # limits how long a slow-loris client holds a connection
         "http.header.timeout.ms", Integer(100, 600_000), 10_000,

@@ -72,3 +72,9 @@ async def test_a_broker_that_is_away_is_named(api):
     for path in (TWO, f"{TWO}/{NAME}"):
         answer = await api("GET", path)
         assert (503, True) == (answer.status, "broker 2" in answer.body["message"])
+
+
+async def test_the_password_in_the_address_of_a_schema_registry_is_not_shown(tmp_path):
+    async with group_cluster(tmp_path, size=1, settings=["schema.registry.url=http://u:s3cret@127.0.0.1:1"]) as api:
+        answer = await api("GET", "/v3/clusters/-/brokers/1/configs/schema.registry.url")
+    assert (True, False) == (answer.body["is_sensitive"], "s3cret" in str(answer.body))
