@@ -1,7 +1,7 @@
 """Imports the HTTP API, which takes as long as all other modules of a node.
 
 aiohttp creates two TLS contexts when it is imported, and reads for each the certificates of all authorities that the
-system knows. No node uses them: `api/http/routing/forwarding.py` has a context of its own wherever nodes serve HTTPS.
+system knows. No node uses them: its clients of other nodes and of a schema registry have contexts of their own.
 """
 
 import ssl

@@ -5,6 +5,7 @@ at most `KEPT_BYTES_MAX`. The node follows no redirect, and no error repeats the
 """
 
 import asyncio
+import ssl
 from typing import Final
 from urllib.parse import quote
 
@@ -106,7 +107,9 @@ class SchemaRegistry:
 
     async def _get(self, path: str, schema_id: int, bytes_max: int) -> _Registered:
         if self._session is None:
-            connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX)
+            # aiohttp's own context trusts no authority here (`api/http_imports.py`).
+            tls = ssl.create_default_context() if self._url.lower().startswith("https:") else True
+            connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
             self._session = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar())
         async with self._session.get(self._url + path, allow_redirects=False) as answer:
             if answer.status == 404:

@@ -5,11 +5,14 @@ import base64
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
+from api.http.protocol.errors import ApiError
 from api.http.reads import schema_registry as reads
 from cli.local.ports import free_ports
 from tests.api.http.conftest import quick
 from tests.api.http.schema_registries import schema_registry
+from tests.api.slow_reader import server_tls
 
 SCHEMAS = "/v3/clusters/-/topics/t/schemas"
 
@@ -38,6 +41,20 @@ async def test_a_schema_comes_with_all_that_it_refers_to_and_is_asked_for_once(a
     assert [expected] * 2 == [(await api("GET", f"{SCHEMAS}/42")).body for _ in range(2)]
     login = f"Basic {base64.b64encode(b'kraft:s3cret').decode()}"
     assert [login] * 3 == [request.headers["Authorization"] for request in registry.requests]
+
+
+async def test_a_registry_over_https_is_trusted_by_the_authorities_of_the_system(registry, tmp_path, monkeypatch):
+    registry.add(1, "int")
+    server = RawTestServer(registry.answer)
+    await server.start_server(ssl=server_tls(tmp_path))
+    before, after = (reads.SchemaRegistry(f"https://127.0.0.1:{server.port}") for _ in range(2))
+    try:
+        with pytest.raises(ApiError, match="no certificate that this node trusts"):
+            await before.find(1)
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+        assert b"int" in await after.find(1)
+    finally:
+        await asyncio.gather(before.close(), after.close(), server.close())
 
 
 async def test_only_the_last_schemas_are_kept(api, registry, monkeypatch):
