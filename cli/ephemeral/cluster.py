@@ -120,6 +120,8 @@ class EphemeralCluster:
 
     def move_time(self, ms: int) -> None:
         """Move the nodes' clocks ahead, and delete what is too old by then."""
+        if ms < 0:
+            raise Failure(f"ms={ms}: time moves only ahead; mend sets it back", ExitCode.USAGE)
         self._ahead_ms += ms
         self._send_time(self._ready())
 

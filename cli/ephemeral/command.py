@@ -22,6 +22,7 @@ from cli.terminal.invocation import Invocation
 from cli.terminal.rendering import count, print_document, table_lines
 
 ORDERS: Final = ("kill", "start", "pause", "resume", "fail_next", "move_time", "mend")
+KINDS: Final = {int: "an integer", str: "a string"}
 
 
 def run(invocation: Invocation, size: int, settings: Sequence[str], *, timeout_s: float) -> None:
@@ -86,10 +87,14 @@ def _answer(cluster: EphemeralCluster, order: dict[str, Any]) -> dict[str, Any]:
     if name not in ORDERS:
         return {"error": f'expected {{"do": ...}} with one of {", ".join(ORDERS)}'}
     carry_out = getattr(cluster, name)
+    signature = inspect.signature(carry_out)
     try:
-        inspect.signature(carry_out).bind(**order)
+        signature.bind(**order)
     except TypeError as error:
         return {"error": f"{name}: {error}"}
+    for key, value in order.items():
+        if type(value) is not (expected := signature.parameters[key].annotation):
+            return {"error": f"{name}: {key}={json.dumps(value)}: expected {KINDS[expected]}"}
     try:
         carry_out(**order)
     except Failure as failure:

@@ -58,17 +58,25 @@ class Member:
     def _reap(self) -> int:
         """Wait for the end of the process; returns its exit code, or minus its signal."""
         assert self.pid is not None
+        return self._forget(os.waitpid(self.pid, 0)[1])
+
+    def _forget(self, status: int) -> int:
         assert self.channel is not None
-        _, status = os.waitpid(self.pid, 0)
         self.channel.close()
         self.pid, self.channel, self.is_paused = None, None, False
         return os.waitstatus_to_exitcode(status)
 
+    def _ended(self, exit_code: int) -> Failure:
+        cause = exit_cause(self.node, 0, exit_code)
+        return Failure(f"node {self.node_id} has ended: {cause} (its log: {self.node.log_file})")
+
     def pause(self) -> None:
-        """Stop the process, which keeps its connections, and wait until it stands still."""
+        """Stop the process, which keeps its connections, and wait for that; raises Failure if it has ended."""
         assert self.pid is not None
         os.kill(self.pid, signal.SIGSTOP)
-        os.waitpid(self.pid, os.WUNTRACED)
+        _, status = os.waitpid(self.pid, os.WUNTRACED)
+        if not os.WIFSTOPPED(status):
+            raise self._ended(self._forget(status))
         self.is_paused = True
 
     def resume(self) -> None:
@@ -101,7 +109,6 @@ class Member:
         except ConnectionResetError:
             answer = b""
         if not answer:
-            cause = exit_cause(self.node, 0, self._reap())
-            raise Failure(f"node {self.node_id} has ended: {cause} (its log: {self.node.log_file})")
+            raise self._ended(self._reap())
         if error := json.loads(answer).get("error"):
             raise Failure(error, ExitCode.USAGE)

@@ -1,11 +1,14 @@
 """The faults of a cluster for tests: what clients see of each, and that `mend` leaves nothing of it."""
 
 import json
+import os
+import signal
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 from datetime import timedelta
+from pathlib import Path
 from uuid import UUID
 
 import pytest
@@ -154,6 +157,13 @@ async def test_a_consumer_gets_the_error_in_place_of_records_and_then_these(kraf
             "no API is called 'writes'; there are produce",
         ),
         (lambda kraft: kraft.fail_next("produce", "NOT_LEADER_OR_FOLLOWER", times=0), "times=0: expected 1 to 10000"),
+        (lambda kraft: kraft.kill(kraft.nodes[0]), r'kill: node=\[1, ".*: expected an integer'),
+        (
+            lambda kraft: kraft.fail_next("produce", "NOT_LEADER_OR_FOLLOWER", times=2.0),
+            "times=2.0: expected an integer",
+        ),
+        (lambda kraft: kraft.fail_next("produce", 6), "fail_next: error=6: expected a string"),
+        (lambda kraft: kraft.move_time(timedelta(days=-1)), "ms=-86400000: time moves only ahead"),
         (lambda kraft: kraft.create_topic("a b"), "a b"),
     ],
 )
@@ -166,6 +176,17 @@ def test_a_cluster_that_cannot_start_says_why():
     why = r"num.partition \(--set\): no such setting; did you mean num.partitions"
     with pytest.raises(ClusterError, match=why), cluster(settings={"num.partition": 3}):
         pass
+
+
+@pytest.mark.long
+def test_pausing_a_node_that_has_crashed_says_so_and_it_is_mended():
+    with cluster() as kraft:
+        holder = kraft._process.pid
+        os.kill(int(Path(f"/proc/{holder}/task/{holder}/children").read_text()), signal.SIGKILL)
+        with pytest.raises(ClusterError, match="node 1 has ended: it ended with signal 9"):
+            kraft.pause(1)
+        kraft.mend()
+        assert 200 == write(kraft.nodes[0], kraft.create_topic())[0]
 
 
 def test_another_language_gives_orders_as_lines():
