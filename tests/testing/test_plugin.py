@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
+from kraft_bundle.testing import cluster
 
 pytest_plugins = ["pytester"]
 
@@ -64,6 +65,7 @@ def until(condition, timeout_s=20):
         time.sleep(0.01)  # sleeps: the end of a process of others has no event
 
 
+@pytest.mark.long
 def test_another_project_tests_with_every_client(project):
     shutil.copy(APPLICATION, project / "test_application.py")
     running = start_pytest(project)
@@ -72,6 +74,7 @@ def test_another_project_tests_with_every_client(project):
     assert [] == list((project / "tmp").glob("kraft-*"))
 
 
+@pytest.mark.long
 def test_each_worker_has_a_cluster_of_its_own(project):
     (project / "test_two.py").write_text(
         "import pytest, time\n"
@@ -100,12 +103,44 @@ def test_nothing_is_left_when_pytest_is_killed(project):
     try:
         until((project / "started").exists)
         (data,) = (project / "tmp").glob("kraft-*")
-        processes = [one.name for one in Path("/proc").glob("[0-9]*") if is_of_cluster(one, project)]
+        processes = processes_of(project)
         assert 2 == len(processes), "a node, and the process that holds it"
     finally:
         running.send_signal(signal.SIGKILL)
         running.communicate()
     until(lambda: not any(map(is_running, processes)) and not data.exists())
+
+
+@pytest.mark.long
+def test_a_fork_of_a_killed_pytest_does_not_keep_the_cluster(project):
+    (project / "test_fork.py").write_text(
+        "import os, signal\n"
+        "from pathlib import Path\n"
+        "def test(kraft_cluster):\n"
+        "    if (pid := os.fork()) == 0:\n"  # as the workers of multiprocessing are
+        "        signal.pause()\n"
+        "    Path('fork').write_text(str(pid))\n"
+        "    os.kill(os.getpid(), signal.SIGKILL)\n"
+    )
+    with start_pytest(project) as running:
+        assert -signal.SIGKILL == running.wait(60)
+        try:
+            until(lambda: is_nothing_left(project))
+        finally:
+            os.kill(int((project / "fork").read_text()), signal.SIGKILL)
+
+
+@pytest.mark.long
+def test_nothing_is_left_of_a_paused_node_whose_holder_is_killed(project, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(project / "tmp"))
+    try:
+        with cluster() as kraft:
+            kraft.pause(1)
+            kraft._process.kill()
+        until(lambda: is_nothing_left(project))
+    finally:
+        for pid in processes_of(project):
+            os.kill(int(pid), signal.SIGKILL)
 
 
 def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_others(project):
@@ -126,6 +161,14 @@ def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_oth
     assert "node 1 does not answer at http://127.0.0.1:" in output
     assert "node 1 has ended: it ended with signal 9" in output
     assert "the cluster has ended" in output
+
+
+def is_nothing_left(project):
+    return not processes_of(project) and not list((project / "tmp").glob("kraft-*"))
+
+
+def processes_of(project):
+    return [one.name for one in Path("/proc").glob("[0-9]*") if is_of_cluster(one, project)]
 
 
 def is_of_cluster(process, project):

@@ -68,8 +68,12 @@ def _run(arguments: Sequence[str], channel: socket.socket) -> int:
 
 
 def _detach(log_file: Path) -> None:
-    """Leave the terminal, write to the log file, and take signals as a new process does."""
-    os.setsid()
+    """Leave the terminal's foreground, write to the log file, and take signals as a new process does.
+
+    The node stays in its parent's session: so the kernel continues a paused node when the parent is killed, and the
+    node can end (POSIX, orphaned process groups).
+    """
+    os.setpgid(0, 0)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     null = os.open(os.devnull, os.O_RDONLY)

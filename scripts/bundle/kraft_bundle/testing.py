@@ -123,6 +123,8 @@ class Cluster:
             self._has_faults = False
 
     def _order(self, name: str, **arguments: object) -> None:
+        if os.getpid() != self._owner:
+            raise ClusterError("only the process that started the cluster can cause faults, not a fork of it")
         with self._lock:
             self._has_faults = True
             order_id = next(self._orders)
@@ -198,6 +200,18 @@ class Cluster:
         """End the nodes and delete their data. A forked copy of this process leaves them alone."""
         if os.getpid() == self._owner:
             _end(self._process)
+            if self._process.returncode != 0:  # it was killed, and has deleted nothing
+                import shutil  # noqa: PLC0415 - slow to import
+
+                shutil.rmtree(self.data_directory, ignore_errors=True)
+
+    def _release_input(self) -> None:
+        """In a fork: give up this copy of the cluster's input, which would keep it running after its owner."""
+        assert self._process.stdin is not None
+        if not self._process.stdin.closed:
+            null = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(null, self._process.stdin.fileno(), inheritable=False)
+            os.close(null)
 
 
 @contextmanager
@@ -216,6 +230,14 @@ def cluster(nodes: int = 1, *, settings: Mapping[str, Setting] | None = None) ->
 
 
 _open: Final[list[Cluster]] = []
+
+
+def _release_inputs() -> None:
+    for one in _open:
+        one._release_input()  # noqa: SLF001 - not for tests to call
+
+
+os.register_at_fork(after_in_child=_release_inputs)
 
 
 def mend_all() -> None:
