@@ -195,6 +195,29 @@ def test_without_a_test_that_uses_it_nothing_is_imported():
     assert ["kraft_bundle kraft_bundle.pytest_plugin", "kraft_bundle"] == output.splitlines()
 
 
+@pytest.mark.long
+def test_the_mark_also_chooses_the_size_where_pytest_has_no_parameters(project):
+    (project / "test_sizes.py").write_text(
+        "import pytest, unittest\n"
+        "def test_before(bootstrap_servers):\n"
+        "    assert 0 == bootstrap_servers.count(',')\n"
+        "@pytest.mark.kraft(nodes=3)\n"
+        "class Case(unittest.TestCase):\n"
+        "    @pytest.fixture(autouse=True)\n"
+        "    def servers(self, bootstrap_servers):\n"
+        "        self.servers = bootstrap_servers\n"
+        "    def test(self):\n"
+        "        assert 2 == self.servers.count(',')\n"
+        "def test_between(bootstrap_servers):\n"
+        "    assert 0 == bootstrap_servers.count(',')\n"
+        "@pytest.mark.kraft(nodes=3)\n"
+        "def test_by_name(request):\n"
+        "    assert 2 == request.getfixturevalue('bootstrap_servers').count(',')\n"
+    )
+    output, _ = start_pytest(project).communicate(timeout=60)
+    assert "4 passed" in output, output
+
+
 def test_a_wrong_mark_is_refused_with_the_right_one(pytester):
     pytester.makepyfile("import pytest\n@pytest.mark.kraft(3)\ndef test(kraft_cluster): ...")
     result = pytester.runpytest_inprocess(*OPTIONS)

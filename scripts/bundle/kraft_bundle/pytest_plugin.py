@@ -12,9 +12,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
+    from _pytest.fixtures import SubRequest
+
     from kraft_bundle.testing import Cluster
 
     ClusterOfSize = Callable[[int], Cluster]
+
+_SIZE = pytest.StashKey[int]()
+"""The number of nodes that the running test wants."""
+_END_CHOICE = pytest.StashKey["Callable[[], None]"]()
+"""Makes pytest set up `kraft_cluster` again, if no parameter has chosen its value."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -36,6 +43,23 @@ def _size(marker: pytest.Mark) -> int:
     if marker.args or set(marker.kwargs) != {"nodes"} or not isinstance(size, int) or size < 1:
         raise pytest.Collector.CollectError("expected @pytest.mark.kraft(nodes=3), with any number from 1 on")
     return size
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Choose the cluster where pytest has no parameters: in `unittest.TestCase`, and for `getfixturevalue`."""
+    stash, marker = item.config.stash, item.get_closest_marker("kraft")
+    size = 1 if marker is None else _size(marker)
+    if size != stash.get(_SIZE, 1) and _END_CHOICE in stash:
+        stash[_END_CHOICE]()
+        del stash[_END_CHOICE]
+    stash[_SIZE] = size
+
+
+def pytest_fixture_setup(fixturedef: "pytest.FixtureDef[object]", request: "SubRequest") -> None:
+    """Note how to end the plugin's `kraft_cluster`; its processes go on."""
+    if fixturedef.argname == "kraft_cluster" and "_kraft_clusters" in fixturedef.argnames:
+        request.config.stash[_END_CHOICE] = lambda: None if hasattr(request, "param") else fixturedef.finish(request)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
@@ -77,7 +101,7 @@ def _kraft_clusters() -> "Iterator[ClusterOfSize]":
 @pytest.fixture(scope="session")
 def kraft_cluster(request: pytest.FixtureRequest, _kraft_clusters: "ClusterOfSize") -> "Cluster":
     """A Kafka cluster, shared by all tests of this process that want as many nodes: `@pytest.mark.kraft(nodes=3)`."""
-    return _kraft_clusters(getattr(request, "param", 1))
+    return _kraft_clusters(getattr(request, "param", request.config.stash.get(_SIZE, 1)))
 
 
 @pytest.fixture(scope="session")
