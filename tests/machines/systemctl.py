@@ -1,7 +1,7 @@
-"""As much of systemctl as the manual uses, for one service of `Type=notify` on a host of hosts.sh.
+"""As much of systemctl as the manual uses, for one service on a host of hosts.sh.
 
-It starts ExecStart as the unit's user with a socket for its messages, and returns when the service says READY=1. Only
-messages of the main process count, as with systemd's NotifyAccess=main.
+It starts ExecStart as the unit's user with a socket for its messages. With `Type=notify` it returns when the service
+says READY=1. Only messages of the main process count, as with systemd's NotifyAccess=main.
 """
 
 import configparser
@@ -44,8 +44,8 @@ def start(name):
     service, pid_file = unit(name), ROOT / f"{name}.pid"
     if running(pid_file):
         return
-    user = pwd.getpwnam(service["User"])
-    state = Path("/var/lib", service["StateDirectory"])
+    user = pwd.getpwnam(service.get("User", "root"))
+    state = Path("/var/lib", service.get("StateDirectory", "kraft"))
     state.mkdir(mode=0o750, exist_ok=True)
     if state.stat().st_uid != user.pw_uid:
         subprocess.run(["chown", "-R", f"{user.pw_uid}:{user.pw_gid}", state], check=True)
@@ -57,15 +57,18 @@ def start(name):
         Path(address).chmod(0o777)
         limit = min(int(service["LimitNOFILE"]), resource.getrlimit(resource.RLIMIT_NOFILE)[1])
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+        notifies = service.get("Type") == "notify"
+        environment = {"PATH": "/usr/bin:/bin", "PROJECT": os.environ["PROJECT"]}
+        if notifies:
+            environment |= {"NOTIFY_SOCKET": address, "WATCHDOG_USEC": f"{int(service['WatchdogSec']) * 1_000_000}"}
         process = subprocess.Popen(
             ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", f"--inh-caps={READ_ALL}",
              f"--ambient-caps={READ_ALL}", *shlex.split(service["ExecStart"])],
-            env={"PATH": "/usr/bin:/bin", "PROJECT": os.environ["PROJECT"], "NOTIFY_SOCKET": address,
-                 "WATCHDOG_USEC": f"{int(service['WatchdogSec']) * 1_000_000}"},
-            cwd="/", stdin=subprocess.DEVNULL, stdout=journal, stderr=journal, start_new_session=True,
+            env=environment, cwd="/", stdin=subprocess.DEVNULL, stdout=journal, stderr=journal, start_new_session=True,
         )  # fmt: skip
         pid_file.write_text(str(process.pid))
-        wait_started(process, messages, name)
+        if notifies:
+            wait_started(process, messages, name)
 
 
 def wait_started(process, messages, name):

@@ -1,6 +1,7 @@
 """docs/machines.md, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
 
-`ssh`, `scp` and `systemctl` are stand-ins, and Kraft counts as installed; see hosts.sh. Needs root.
+`ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the last release;
+see hosts.sh. Needs root.
 """
 
 import functools
@@ -12,11 +13,16 @@ from pathlib import Path
 
 import pytest
 
+from tests.faults.test_rolling_upgrade import LAST_RELEASE, unpack
+from tests.packaging.test_install import build_wheel
+
 HERE = Path(__file__).parent
-PAGE = HERE.parents[1] / "docs" / "machines.md"
+PROJECT = HERE.parents[1]
+PAGE = PROJECT / "docs" / "machines.md"
 OWN = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 HOSTS = ("kafka1", "kafka2", "kafka3")
 TOOLS = ("unshare", "nsenter", "setpriv", "ip", "useradd")
+LOGIN = "$(kraft client-config --for librdkafka --with-password --ca-file kraft-hosts/security/ca.pem | grep '^[a-z]')"
 
 
 @functools.cache
@@ -60,6 +66,7 @@ def follow(tmp_path):
     return run
 
 
+@pytest.mark.long
 def test_three_machines_store_a_first_record(follow, tmp_path):
     printed = follow(
         commands("Install"),
@@ -74,25 +81,68 @@ def test_three_machines_store_a_first_record(follow, tmp_path):
     assert "cluster formed" in (tmp_path / "hosts/kafka1/journal").read_text(), "the first two waited for the third"
 
 
+def under_load(*lines: str, topic: str, settings: str) -> str:
+    """The lines, while the clients of load.py write and read from before the first until after the last."""
+    return "\n".join(
+        [
+            f"kraft topic create {topic} -p 6",
+            f"$PROJECT/.venv/bin/python {HERE / 'load.py'} {topic} {settings} & load=$!",
+            "until [ -e load.started ]; do kill -0 $load; sleep 0.05; done",
+            *lines,
+            "touch load.stop && wait $load && rm load.started load.stop || exit 1",
+        ]
+    )
+
+
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_upgrades_and_replaced_disks_and_machines_lose_nothing(follow):
+def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
+    has_its_data = "grep -rqa 'kafka 0' $HOSTS/kafka2/lib/kraft"
     printed = follow(
         commands("Install"),
-        "(for i in $(seq 3000); do echo $i; sleep 0.005; done | kraft produce orders) &",
-        commands("Upgrade"),
-        "wait $!",
-        commands("Replace a disk"),
-        "kill -9 $(cat $HOSTS/kafka2/kraft.pid)",
-        "rm -r $HOSTS/kafka2/{home,opt,disk,lib/kraft}/* $HOSTS/kafka2/etc/{kraft,systemd/system/kraft.service}",
-        commands("Replace a machine"),
-        commands("Renew certificates"),
+        "touch kraft_log-0.2.0-py3-none-any.whl",
+        under_load(
+            commands("Upgrade"),
+            commands("Replace a disk"),
+            has_its_data,
+            "kill -9 $(cat $HOSTS/kafka2/kraft.pid)",
+            "rm -r $HOSTS/kafka2/{home,opt,disk,lib/kraft}/* $HOSTS/kafka2/etc/{kraft,systemd/system/kraft.service}",
+            commands("Replace a machine"),
+            has_its_data,
+            commands("Renew certificates"),
+            topic="numbers",
+            settings=LOGIN,
+        ),
         "nsenter -t $(cat $HOSTS/kafka2/pid) -n ip route add blackhole 10.213.78.2/32  # kafka1",
         "until (kraft doctor || [ $? = 5 ]) | grep 'nodes 1 and 2 do not reach each other'; do sleep 0.2; done",
-        "nsenter -t $(cat $HOSTS/kafka2/pid) -n ip route del blackhole 10.213.78.2/32",
-        "until kraft status; do sleep 0.2; done",
-        "kraft consume orders --from-beginning | sort -n | uniq | wc -l",
         timeout_s=390,
     )
-    assert "Wrote 3,000 records" in printed
-    assert "3001" == printed.split()[-1], "with the first one"
+    assert "each written and read once" in printed
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
+    unpack(LAST_RELEASE, tmp_path / "sources")
+    old, new = build_wheel(tmp_path / "sources", tmp_path / "last-release"), build_wheel(PROJECT, tmp_path / "new")
+    printed = follow(
+        f"cp -r {old.parent} . && cp {new} .",
+        f". {HERE / 'last_release.sh'}",
+        "export KRAFT_BOOTSTRAP_SERVER=kafka1:8082,kafka2:8082,kafka3:8082",
+        "until kraft status; do sleep 0.2; done",
+        under_load(
+            commands("Upgrade"),
+            "kraft doctor || [ $? = 5 ]",
+            "kraft cluster upgrade --yes",
+            topic="numbers",
+            settings="bootstrap.servers=kafka1:9092,kafka2:9092,kafka3:9092",
+        ),
+        "kraft doctor",
+        timeout_s=560,
+    )
+    for host in HOSTS:
+        starts = re.findall(r'.*"event": "ready".*', (tmp_path / "hosts" / host / "journal").read_text())
+        assert [False, True] == ['"code"' in line for line in starts], "only this release logs which code it runs"
+    assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the last release had formed it"
+    assert "The cluster has the latest metadata version" in printed
+    assert "each written and read once" in printed
