@@ -77,7 +77,7 @@ environment_interpreter_ready() {
 
 environment_find_python() {
     local name seen="" too_poor=""
-    for name in ${KRAFT_PYTHON:-python3.11 python3.12 python3.13 python3.14 python3 python}; do
+    for name in ${KRAFT_PYTHON:-python3.11 python3.12 python3.13 python3.14 python3.15 python3 python}; do
         seen="$seen $name"
         # Run it, since a version manager has shims for versions that are not installed.
         "$name" -c 'import sys; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 || continue
