@@ -14,12 +14,14 @@ BATCH = f"{TOPICS}/t/records:batch"
 CONSUME = f"{TOPICS}/t/partitions/-/records:consume"
 
 DEEP = 100_000
+TOO_DEEP = 300_000
+"""From Python 3.14 on only the size of the stack limits the nesting of a value that is stored unchanged."""
 LONG = 5000
 BAD_JSON = {
     "nothing": b"",
     "half": b'{"value": {"type": "STR',
     "deep arrays": b"[" * DEEP,
-    "deep arrays in a value": b'{"value":{"type":"JSON","data":' + b"[" * DEEP + b"]" * DEEP + b"}}",
+    "deep arrays in a value": b'{"value":{"type":"JSON","data":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}}",
     "deep objects": b'{"value":' * DEEP,
     "a number of 5,000 digits": b'{"partition_id":' + b"9" * 5000 + b"}",
     "a value of 5,000 digits": b'{"value":{"type":"JSON","data":' + b"9" * 5000 + b"}}",
