@@ -131,6 +131,7 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
         "export KRAFT_BOOTSTRAP_SERVER=kafka1:8082,kafka2:8082,kafka3:8082",
         "until kraft status; do sleep 0.2; done",
         under_load(
+            "pip install --force-reinstall last-release/*.whl && hash -r  # the operator has it too",
             commands("Upgrade"),
             "kraft doctor || [ $? = 5 ]",
             "kraft cluster upgrade --yes",
