@@ -19,7 +19,10 @@ from scripts.bench.startup import make_partitions
 
 BYTES_MAX: Final = 200_000
 PAINT_MS_MAX: Final = 100
+SETTLE_MS: Final = 700
+"""A new profile keeps two cores busy for about so long."""
 PAGES: Final = ("/console", "/console/messages?topic=many-0&partition=0", "/console/topics", "/console/cluster")
+BARE_PAGE: Final = "/readyz"
 WATCH_ROWS: Final = """
 window.rowsMs = new Promise((resolve) => {
   const look = () => document.querySelector("tr[aria-rowindex]") && resolve(performance.now());
@@ -43,10 +46,13 @@ def visit(browser: Browser, node: Node, path: str) -> tuple[float, float]:
     with browser.new_context() as profile:
         tab = profile.new_page()
         tab.goto(f"http://127.0.0.1:{node.port}/healthz")
+        tab.wait_for_timeout(SETTLE_MS)
         tab.add_init_script(WATCH_ROWS)
         tab.goto(f"http://127.0.0.1:{node.port}{path}")
-        tab.wait_for_selector("tr[aria-rowindex]")
-        return tab.evaluate(PAINT_MS), tab.evaluate("rowsMs")
+        tab.wait_for_timeout(SETTLE_MS)  # the page notes its times itself, undisturbed
+        if path != BARE_PAGE:
+            tab.wait_for_selector("tr[aria-rowindex]")
+        return tab.evaluate(PAINT_MS), 0 if path == BARE_PAGE else tab.evaluate("rowsMs")
 
 
 def row(what: str, measured: float, at_most: float | None = None) -> dict[str, object]:
@@ -64,6 +70,8 @@ def main() -> None:
         make_partitions(node, 100)
         rows = [row("all files, bytes", size_bytes(node), BYTES_MAX)]
         browser = playwright.chromium.launch(executable_path=chromium)
+        bare_ms = [visit(browser, node, BARE_PAGE)[0] for _ in range(chosen.rounds)]
+        rows.append(row("a line of text without files: first paint, ms", statistics.median(bare_ms)))
         for path in PAGES:
             paints_ms, rows_ms = zip(*(visit(browser, node, path) for _ in range(chosen.rounds)), strict=True)
             rows.append(row(f"{path}: first paint, ms", statistics.median(paints_ms), PAINT_MS_MAX))

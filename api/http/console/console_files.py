@@ -30,6 +30,8 @@ LINK: Final = re.compile(r'"/console/([a-z]+)"')
 FILE_LINK: Final = re.compile(r'"/console/(?!operations)([a-z_]+\.(?:css|js|svg))"')  # the node makes the operations
 IMPORT: Final = re.compile(r'from "\./([a-z_]+\.js)"')
 LATE_IMPORT: Final = re.compile(r'import\("\./([a-z_]+\.js)"\)')
+PRELOAD: Final = '<link rel="modulepreload" fetchpriority="low"'
+"""Behind the styles, for which the first paint waits."""
 MEDIA_TYPES: Final = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
@@ -105,7 +107,7 @@ def _page(version: str, name: str | None, *, has_query: bool) -> KeptReply:
     modules = _modules(["main.js", *([f"{name}.js"] if name else [])])
     if has_query and name:
         modules = _modules([*modules, *LATE_IMPORT.findall(_text(f"{name}.js"))])
-    links = "".join(f'<link rel="modulepreload" href="/console/{module}">\n' for module in modules)
+    links = "".join(f'{PRELOAD} href="/console/{module}">\n' for module in modules)
     page = _text(PAGE).replace("</head>", f"{links}</head>")
     page = FILE_LINK.sub(rf'"/console/{version}/\1"', page)
     return keep(page.encode(), MEDIA_TYPES[".html"], PAGE_HEADERS)

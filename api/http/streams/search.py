@@ -2,8 +2,8 @@
 
 The stored bytes of uncompressed batches hold keys and values as they are, so one search through many batches decides
 whether any needs a look. Compressed batches are decompressed first, large ones in a thread. Of a node's searches,
-`AT_ONCE` work at a time, in turns of one slice. Each pauses after its slice, longer while the node has requests to
-answer, so that a search hardly delays them. Work on single batches and records is divided further, by its time.
+`AT_ONCE` work at a time, in turns of one slice. Each pauses after its slice. While the node has requests to answer,
+slices are smaller and pauses longer. Work on single batches and records is divided further, by its time.
 """
 
 from __future__ import annotations
@@ -30,11 +30,15 @@ if TYPE_CHECKING:
     from wire.records import Record
 
 AT_ONCE: Final = 2
-SLICE_BYTES: Final = 1024 * 1024
-PAUSE_S: Final = 0.0025
-BUSY_PAUSE_S: Final = 0.015
-BUSY_S: Final = 0.0003
-"""So much other work in a pause means that the node has requests to answer."""
+SLICE_BYTES: Final = 384 * 1024
+PAUSE_S: Final = 0.001
+BUSY_SLICE_BYTES: Final = 64 * 1024
+"""A request that arrives during a slice waits for its end."""
+BUSY_PAUSE_S: Final = 0.004
+LONGEST_PAUSE_S: Final = 0.015
+BUSY_SHARE: Final = 0.2
+BUSY_WINDOW_S: Final = 0.05
+"""A node has requests to answer if other work than searches took that share of this time."""
 WORK_S: Final = 0.002
 """After so much work on single batches and records, a search pauses."""
 BUSY_WORK_S: Final = 0.00025
@@ -124,7 +128,13 @@ class SearchTurns:
         self._paused_at_s = 0.0
         """What `_search_s` was at the last pause."""
         self._is_busy = False
-        """Whether the node answered requests in the pause after the last slice."""
+        self._next_slice_s = 0.0
+        self._window_began_s, self._window_others_s = 0.0, 0.0
+
+    @property
+    def slice_bytes(self) -> int:
+        """How much a search reads for its next turn."""
+        return BUSY_SLICE_BYTES if self._is_busy else SLICE_BYTES
 
     @contextmanager
     def counting(self) -> Iterator[None]:
@@ -140,11 +150,9 @@ class SearchTurns:
         async with self._turns:
             await asyncio.sleep(0)  # other requests come between the read and the search
             found = await batches_to_parse(data, wanted, self)
-            self._paused_at_s, others_s = self._search_s, self._others_s()
-            await asyncio.sleep(PAUSE_S)
-            self._is_busy = self._others_s() - others_s > BUSY_S
-            if self._is_busy:
-                await asyncio.sleep(BUSY_PAUSE_S)
+            self._paused_at_s = self._search_s
+            await asyncio.sleep(self._pause_s())
+            self._note_load()
             return found
 
     async def matches_in(self, batches: Batches, wanted: RecordFilter) -> tuple[RecordRuns, int]:
@@ -167,10 +175,21 @@ class SearchTurns:
         worked_s = self._search_s - self._paused_at_s
         if worked_s >= (BUSY_WORK_S if self._is_busy else WORK_S):
             self._paused_at_s = self._search_s
-            await asyncio.sleep(min(BUSY_FACTOR * worked_s, BUSY_PAUSE_S) if self._is_busy else WORK_PAUSE_S)
+            await asyncio.sleep(min(BUSY_FACTOR * worked_s, LONGEST_PAUSE_S) if self._is_busy else WORK_PAUSE_S)
 
-    def _others_s(self) -> float:
-        return thread_time() - self._search_s
+    def _pause_s(self) -> float:
+        """On a busy node all searches together read one slice a pause, so that no request waits for two."""
+        if not self._is_busy:
+            return PAUSE_S
+        now_s = asyncio.get_running_loop().time()
+        self._next_slice_s = max(self._next_slice_s, now_s) + BUSY_PAUSE_S
+        return self._next_slice_s - now_s
+
+    def _note_load(self) -> None:
+        now_s, others_s = asyncio.get_running_loop().time(), thread_time() - self._search_s
+        if (window_s := now_s - self._window_began_s) >= BUSY_WINDOW_S:
+            self._is_busy = others_s - self._window_others_s > BUSY_SHARE * window_s
+            self._window_began_s, self._window_others_s = now_s, others_s
 
 
 SEARCH_TURNS: Final = web.AppKey("search_turns", SearchTurns)

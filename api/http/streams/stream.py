@@ -35,7 +35,7 @@ from api.http.routing.paths import find_partition, find_topic
 from api.http.streams import events
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
-from api.http.streams.search import SEARCH_TURNS, SLICE_BYTES, RecordFilter
+from api.http.streams.search import SEARCH_TURNS, RecordFilter
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -236,8 +236,9 @@ class RecordStream:
     # -- search -----------------------------------------------------------------------------------------------------
 
     async def _read_slice(self) -> Piece | Gap | None:
-        with self._request.app[SEARCH_TURNS].counting():
-            return await self._reader.read(SLICE_BYTES)
+        turns = self._request.app[SEARCH_TURNS]
+        with turns.counting():
+            return await self._reader.read(turns.slice_bytes)
 
     async def _search(self, piece: Piece) -> None:
         """Send what matches; then the position is after all that was searched."""

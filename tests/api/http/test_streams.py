@@ -188,7 +188,7 @@ async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch)
 
 
 async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
-    monkeypatch.setattr(stream, "SLICE_BYTES", 1)
+    monkeypatch.setattr(search.SearchTurns, "slice_bytes", 1)
     monkeypatch.setattr(stream, "PROGRESS_S", 1000)
     await api.topic()
     for _ in range(300):
