@@ -57,9 +57,11 @@ class Load:
         self._visible_offset = 0
 
     def round(self, seconds: int) -> dict[str, float]:
-        plain = self._plain_rate(seconds)
+        before = self._plain_rate(seconds)
+        long = self._rate(2 * seconds, transaction_s=1)
+        after = self._plain_rate(seconds)  # on both sides, since rates drift by more than transactions cost
         return {
-            LONG: self._rate(seconds, transaction_s=1) / plain,
+            LONG: 2 * long / (before + after),
             SMALL: self._rate(seconds, transaction_s=0),
             VISIBLE: self._visible_ms(COMMITS_PER_S * seconds),
             READING: self._reading_ratio(),
