@@ -86,6 +86,7 @@ def test_empty_packages_keep_every_contract(tmp_path):
     assert 0 == code, output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("contract", "lines"), VIOLATIONS)
 def test_a_broken_contract_is_reported(tmp_path, contract, lines):
     create_empty_packages(tmp_path)

@@ -147,6 +147,7 @@ async def test_one_adds_partitions_and_trims_one(tab, cluster):
     assert 4 == ask(cluster, "GET", "/topics/grown/partitions/1/offset")["earliest_offset"]
 
 
+@pytest.mark.long
 async def test_ten_thousand_topics_scroll(tab, cluster):
     """Only the rows in view are in the page; the keyboard reaches the last one."""
     create(cluster, "one")

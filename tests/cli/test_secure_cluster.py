@@ -115,6 +115,7 @@ def is_well(cluster):
     return not status.returncode
 
 
+@pytest.mark.long
 def test_a_node_can_be_added_and_the_cluster_stays_secure(cluster):
     cluster.run("up", "--add", "1", "--any-port", "-q")
     before = cluster.password

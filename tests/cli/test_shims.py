@@ -210,6 +210,7 @@ controller.quorum.voters=0@127.0.0.1:{peer}
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_an_old_tutorial_runs_as_written(tmp_path):
     """KRAFT_BOOTSTRAP_SERVER is added, since --zookeeper would mean the cluster at port 8082."""

@@ -48,6 +48,7 @@ def own() -> None:
         pytest.skip(reason)
 
 
+@pytest.mark.long
 def test_packets_do_what_a_network_does(own: None, tmp_path: Path):
     """The sentences of test_networks.py, and those about packets only."""
     options = ["-v", "-p", "no:cacheprovider", "-k", "namespaces", "--basetemp", str(tmp_path / "there")]

@@ -54,6 +54,7 @@ def test_a_python_without_venv_names_the_package_to_install(checkout, tmp_path):
     assert f"apt install python{major}.{minor}-venv" in ended.stderr
 
 
+@pytest.mark.long
 def test_a_copied_checkout_makes_an_environment_of_its_own_and_tries_again_if_that_fails(checkout, tmp_path):
     (checkout / ".venv/bin").mkdir(parents=True)
     (checkout / ".venv/bin/kraft").write_text("#!/elsewhere/.venv/bin/python\n")

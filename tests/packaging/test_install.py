@@ -145,6 +145,7 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(checkout,
     assert "1 passed" in run(*tests, cwd=application, **around)
 
 
+@pytest.mark.long
 def test_without_a_compiler_the_sources_run_and_the_version_says_why(checkout, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     wheel = build_wheel(checkout, tmp_path / "dist", KRAFT_COMPILED="", CC="/no/such/cc")

@@ -26,7 +26,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 
 RecordProperty = Callable[[str, object], None]
 PROJECT = Path(__file__).resolve().parents[2]
-FAST_SEEDS = 13
+FAST_SEEDS = 5
 LONG_SEEDS = 2_000
 SEEDS_AT_A_TIME = 50
 """Runs differ a lot, so a median needs many of them."""
@@ -77,7 +77,7 @@ def test_no_promise_is_broken_in_many_more_runs(first: int, record_property: Rec
     explore(range(first, min(first + SEEDS_AT_A_TIME, LONG_SEEDS)), record_property)
 
 
-@pytest.mark.parametrize("seed", range(CLOCK_SEEDS))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.long) for one in range(1, CLOCK_SEEDS))])
 def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None:
     ran = run(seed, kind=CLOCKS)
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"
@@ -158,7 +158,7 @@ def _number(promise: str) -> tuple[int, int]:
     return "STL".index(promise[0]), int(promise[1:])
 
 
-@pytest.mark.parametrize("kind", [REPLICATION, pytest.param(TRANSACTIONS, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kind", [TRANSACTIONS, pytest.param(REPLICATION, marks=pytest.mark.long)])
 def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
     """The order of sets depends on hashes, which differ between processes; no run may depend on it."""
     seed = 3
