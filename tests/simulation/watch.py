@@ -333,10 +333,12 @@ class Watch:
         def fetch_as_follower(replica: Replica, **kwargs: Any) -> Fetched:
             known = self._shadow(replica.log)
             fetch = kwargs["broker_id"], kwargs["broker_epoch"], replica.leader_epoch
+            failed_reads = replica.counts.failed_fetches
             try:
                 fetched: Fetched = real(replica, **kwargs)
             except RefusedError as refused:
-                if known is not None and refused.code == ErrorCode.KAFKA_STORAGE_ERROR:
+                is_unreadable = replica.counts.failed_fetches > failed_reads  # damage has the code of a handover
+                if known is not None and (is_unreadable or refused.code == ErrorCode.KAFKA_STORAGE_ERROR):
                     known[0].fetched(*fetch)  # the leader has handled it, though its disk cannot answer
                 raise
             if known is not None:
