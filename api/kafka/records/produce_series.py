@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from wire.messages.headers import RequestHeader
 
 SERIES_BYTES_MAX: Final = 256 * 1024
-"""The batches are copied into one buffer; for larger ones that costs more than a write for each."""
+"""The batches are copied into one buffer; beyond this size one write for all gains nothing."""
 
 
 class ProduceSeries:
