@@ -125,10 +125,17 @@ def called_name(call: ast.Call) -> str:
 # --- size: what grows past these holds two ideas ---------------------------------------------------------------------
 
 
+def lines_of(path: Path) -> int:
+    """The lines of a file without its imports, which a reader skips."""
+    statements = tree_of(path).body if path.suffix == ".py" else []
+    imports = [node for node in statements if isinstance(node, ast.Import | ast.ImportFrom)]
+    return text_of(path).count("\n") - sum(node.end_lineno - node.lineno + 1 for node in imports)
+
+
 def test_a_module_fits_in_a_head():
     def too_long() -> Iterator[str]:
         for path in committed():
-            if (path.suffix == ".py" or is_script(path)) and (lines := text_of(path).count("\n")) > MODULE_LINES_MAX:
+            if (path.suffix == ".py" or is_script(path)) and (lines := lines_of(path)) > MODULE_LINES_MAX:
                 yield f"{path}: {lines} lines, at most {MODULE_LINES_MAX}: split it, one idea a file, named by its noun"
 
     none_of(too_long())
