@@ -21,7 +21,9 @@ ACCESS_METADATA_VERSION = 2
 """From this version on a cluster has users, ACLs and quotas."""
 TRANSACTIONS_METADATA_VERSION = 3
 """From this version on every node knows transactions and their markers."""
-LATEST_METADATA_VERSION = 3
+OPERATIONS_METADATA_VERSION = 4
+"""From this version on nodes report more about their disks, and prove to which history their files belong."""
+LATEST_METADATA_VERSION = 4
 LATEST_TRANSACTION_VERSION = 2
 
 BrokerIds = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=bounds.MAX_REPLICAS)]

@@ -135,7 +135,7 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
 @pytest.mark.parametrize("version", API[ApiKey.UPDATE_FEATURES].versions)
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""
-    answer = await update_features(client, version, kraft_version=0, kraft_metadata_version=3)
+    answer = await update_features(client, version, kraft_version=0, kraft_metadata_version=4)
     assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
     for refused in (
         {"metadata_version": 30}, {"kraft_version": 1}, {"kraft_version": 0, "made_up": 1}, {"made_up": 0},
@@ -163,7 +163,7 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     answer = await update_features(client, 2, transaction_version=2)
     assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
     assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
-    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=3)
+    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=4)
     assert (ErrorCode.NONE, [3, 1]) == (answer.error_code, await finalized())
 
 
