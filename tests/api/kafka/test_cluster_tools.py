@@ -139,7 +139,7 @@ async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version
     assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
     for refused in (
         {"metadata_version": 30}, {"kraft_version": 1}, {"kraft_version": 0, "made_up": 1}, {"made_up": 0},
-        {"kraft_metadata_version": 4}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
+        {"kraft_metadata_version": 5}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
     ):  # fmt: skip
         answer = await update_features(client, version, **refused)
         assert (ErrorCode.INVALID_UPDATE_VERSION, 0) == (answer.error_code, len(answer.results)), refused
@@ -164,7 +164,7 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
     assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
     answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=4)
-    assert (ErrorCode.NONE, [3, 1]) == (answer.error_code, await finalized())
+    assert (ErrorCode.NONE, [4, 1]) == (answer.error_code, await finalized())
 
 
 async def test_features_are_listed_to_clients_that_can_read_them(client):
