@@ -7,15 +7,18 @@ node's name.
 """
 
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, NamedTuple
 
-from api.pem_files import load_authorities, load_chain, openssl_reason
+from api.pem_files import count_certificates, load_authorities, load_chain, openssl_reason
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
-from kraft.peer_tls import client_context, is_certificate_at, is_certificate_of, names_of, server_context
+from kraft.peer_tls import accepting_context, dialing_context, is_certificate_at, is_certificate_of, names_of
 from kraft.quorum_config import PeerTls
+from kraft.renewed_context import RenewedContext
+from kraft.tls_contexts import client_context, server_context
 
 FLIGHTS_MAX: Final = 4
 """A TLS 1.3 handshake takes three flights of messages, and a fourth for the session tickets."""
@@ -26,90 +29,125 @@ class NodeTls(NamedTuple):
 
     `listener` is for HTTPS listeners, `proxy` for HTTP requests to other nodes (None: plain HTTP). `kafka` has those of
     the Kafka listeners by name, `fetcher` is for this broker's connections to the replication listener of others.
+    `peer` only watches the files of the peer link, for the log.
     """
 
-    listener: ssl.SSLContext | None = None
-    proxy: ssl.SSLContext | None = None
-    kafka: Mapping[str, ssl.SSLContext] = {}
-    fetcher: ssl.SSLContext | None = None
+    listener: RenewedContext | None = None
+    proxy: RenewedContext | None = None
+    kafka: Mapping[str, RenewedContext] = {}
+    fetcher: RenewedContext | None = None
+    peer: RenewedContext | None = None
+
+    @property
+    def contexts(self) -> list[RenewedContext]:
+        named = (self.listener, self.proxy, *self.kafka.values(), self.fetcher, self.peer)
+        return [context for context in named if context is not None]
 
 
 def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
     """Read and check every file; raises ConfigError. Adds a warning if other nodes may reject a certificate."""
-    listener = None
+    listener = peer = None
     if config.http_tls is not None and any(at.tls for at in config.http_listeners):
+        certificate, key = _pems("http.ssl", config.http_tls)
         authorities = None if config.http_authorities is None else Pem("http.ssl.authorities", config.http_authorities)
-        listener = _server_context(*_pems("http.ssl", config.http_tls), authorities, config.http_client_auth)
+        https = ListenerTls(
+            certificate=certificate, key=key, authorities=authorities, client_auth=config.http_client_auth
+        )
+        listener = _renewed("HTTPS listener", _listener_context, https)
     if config.peer_tls is not None:
-        _check_peer_files(config.peer_tls)
+        certificate, key = _pems("peer.ssl", config.peer_tls)
+        authorities = Pem("peer.ssl.authorities", config.peer_tls.authorities)
+        peer = _renewed(
+            "peer link", _broker_context, ListenerTls(certificate=certificate, key=key, authorities=authorities)
+        )
         _check_peer_link(config.peer_tls, config.node_id, warnings)
-    kafka = {name: _kafka_context(tls) for name, tls in config.kafka_tls.items()}
-    return NodeTls(listener, _proxy_context(config), kafka, _fetcher_context(config, kafka, warnings))
+    kafka = {name: _renewed(f"listener {name}", _listener_context, tls) for name, tls in config.kafka_tls.items()}
+    return NodeTls(listener, _proxy_context(config), kafka, _fetcher_context(config, warnings), peer)
 
 
-def _kafka_context(tls: ListenerTls) -> ssl.SSLContext:
-    return _server_context(tls.certificate, tls.key, tls.authorities, tls.client_auth, tls.key_password)
+def _renewed(link: str, build: Callable[[ListenerTls], ssl.SSLContext], tls: ListenerTls) -> RenewedContext:
+    return RenewedContext(link, partial(build, tls), _files(tls.certificate, tls.key, tls.authorities))
 
 
-def _server_context(
-    certificate: Pem, key: Pem, authorities: Pem | None, client_auth: ClientAuth, password: str = ""
-) -> ssl.SSLContext:
-    """Clients' certificates are checked against `authorities` alone, never against those of the system."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    load_chain(context, certificate, key, password)
-    if client_auth is not ClientAuth.NONE:
-        assert authorities is not None, "broker.configuration demands them"
-        load_authorities(context, authorities)
-        context.verify_mode = ssl.CERT_REQUIRED if client_auth is ClientAuth.REQUIRED else ssl.CERT_OPTIONAL
+def _files(*pems: Pem | None) -> list[str]:
+    return [str(pem.path) for pem in pems if pem is not None and pem.path is not None]
+
+
+def _listener_context(tls: ListenerTls) -> ssl.SSLContext:
+    """Clients' certificates are checked against the listener's authorities alone, never against those of the system."""
+    context = server_context()
+    load_chain(context, tls.certificate, tls.key, tls.key_password)
+    if tls.client_auth is not ClientAuth.NONE:
+        assert tls.authorities is not None, "broker.configuration demands them"
+        load_authorities(context, tls.authorities)
+        context.verify_mode = ssl.CERT_REQUIRED if tls.client_auth is ClientAuth.REQUIRED else ssl.CERT_OPTIONAL
     return context
 
 
-def _fetcher_context(
-    config: NodeConfig, kafka: Mapping[str, ssl.SSLContext], warnings: list[str]
-) -> ssl.SSLContext | None:
+def _broker_context(tls: ListenerTls) -> ssl.SSLContext:
+    """The context for connections to other brokers, whose callers check the name in the certificate.
+
+    Without authorities, those of the own chain and of the system count.
+    """
+    context = client_context()
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    load_chain(context, tls.certificate, tls.key, tls.key_password)
+    load_authorities(context, tls.authorities or tls.certificate)
+    if tls.authorities is None:
+        context.load_default_certs()
+    return context
+
+
+def _fetcher_context(config: NodeConfig, warnings: list[str]) -> RenewedContext | None:
     """The context for this broker's connections to the replication listener of others; None without TLS there.
 
     A broker is identified by the name node-<id> in its certificate (S9), with which it can move to another address. A
-    certificate that names no node must be for the broker's host. Without authorities, those of the own chain and of the
-    system count.
+    certificate that names no node must be for the broker's host.
     """
     name = config.replication_listener
     tls = None if name is None else config.kafka_tls.get(name)
     if name is None or tls is None:
         return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False
-    load_chain(context, tls.certificate, tls.key, tls.key_password)
-    if tls.authorities is None:
-        context.load_default_certs()
-    load_authorities(context, tls.authorities or tls.certificate)
     advertised = next(at.host for at in config.advertised_kafka if at.name == name)
     host = advertised if config.listener_security[name].mechanisms else None
-    _check_among_brokers(kafka[name], context, str(tls.certificate), config.node_id, warnings, host=host)
-    return context
+    other_broker = _broker_context(tls)
+    if tls.authorities is None and count_certificates(tls.certificate) == 1:
+        other_broker.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN  # other brokers do not have this certificate
+    _check_among_brokers(
+        _listener_context(tls), other_broker, str(tls.certificate), config.node_id, warnings, host=host
+    )
+    return _renewed("replication from other brokers", _broker_context, tls)
 
 
-def _proxy_context(config: NodeConfig) -> ssl.SSLContext | None:
-    """Build the context for requests to other nodes; it trusts only http.ssl.authorities if that is set.
+def _proxy_context(config: NodeConfig) -> RenewedContext | None:
+    """The context for requests to other nodes; it trusts only http.ssl.authorities if that is set.
 
     Otherwise it trusts the system's authorities, those of the peer link, and this node's own chain. Nodes whose
     certificates come from one authority then trust each other without a further setting.
     """
     if not config.advertised_http.tls:
         return None
+    own = None if config.http_tls is None else _pems("http.ssl", config.http_tls)
+    shown = None if config.http_client_auth is ClientAuth.NONE else own
     if config.http_authorities is not None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        load_authorities(context, Pem("http.ssl.authorities", config.http_authorities))
+        trusted = [Pem("http.ssl.authorities", config.http_authorities)]
     else:
-        context = ssl.create_default_context()
-        if config.http_tls is not None:
-            load_authorities(context, Pem("http.ssl.certificate", config.http_tls.certificate))
+        trusted = [] if own is None else [own[0]]
         if config.peer_tls is not None:
-            load_authorities(context, Pem("peer.ssl.authorities", config.peer_tls.authorities))
-    if config.http_tls is not None and config.http_client_auth is not ClientAuth.NONE:
-        load_chain(context, *_pems("http.ssl", config.http_tls))
-    return context
+            trusted.append(Pem("peer.ssl.authorities", config.peer_tls.authorities))
+
+    def build() -> ssl.SSLContext:
+        context = client_context()
+        for authorities in trusted:
+            load_authorities(context, authorities)
+        if shown is not None:
+            load_chain(context, *shown)
+        if config.http_authorities is None:
+            context.load_default_certs()
+        return context
+
+    return RenewedContext("HTTPS to other nodes", build, _files(*(shown or ()), *trusted))
 
 
 def _pems(keys: str, files: TlsFiles | PeerTlsFiles) -> tuple[Pem, Pem]:
@@ -117,12 +155,6 @@ def _pems(keys: str, files: TlsFiles | PeerTlsFiles) -> tuple[Pem, Pem]:
 
 
 # -- the peer link ---------------------------------------------------------------------------------------------------
-
-
-def _check_peer_files(files: PeerTlsFiles) -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    load_chain(context, *_pems("peer.ssl", files))
-    load_authorities(context, Pem("peer.ssl.authorities", files.authorities))
 
 
 def _check_peer_link(files: PeerTlsFiles, node_id: int, warnings: list[str]) -> None:
@@ -133,7 +165,7 @@ def _check_peer_link(files: PeerTlsFiles, node_id: int, warnings: list[str]) -> 
     """
     tls = PeerTls(str(files.certificate), str(files.key), str(files.authorities))
     subject = f"peer.ssl.certificate={files.certificate}"
-    _check_among_brokers(server_context(tls), client_context(tls), subject, node_id, warnings)
+    _check_among_brokers(accepting_context(tls), dialing_context(tls), subject, node_id, warnings)
 
 
 def _check_among_brokers(

@@ -10,19 +10,24 @@ from typing import Final
 
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_tls import Pem
+from kraft.tls_contexts import client_context
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 LINE_CHARACTERS: Final = 64
+TOO_WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
 
 
 def load_chain(context: ssl.SSLContext, certificate: Pem, key: Pem, password: str = "") -> None:
     """Load this side's certificate chain and its key."""
-    load_authorities(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), certificate)
+    count_certificates(certificate)  # OpenSSL would not say which of the two files is invalid
     with _file(certificate) as chain_file, _file(key) as key_file:
         try:
             # Without a callback OpenSSL would prompt for the passphrase on the terminal.
             context.load_cert_chain(chain_file, key_file, password=lambda: password)
         except (ssl.SSLError, OSError) as error:
+            if isinstance(error, ssl.SSLError) and error.reason in TOO_WEAK:
+                advice = "use RSA keys of 2048 bits or more, and signatures with SHA-256"
+                raise ConfigError(f"{certificate}: is too weak{openssl_reason(error)}; {advice}") from None
             if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
                 reason = f"is not the key of {certificate}"
             else:
@@ -38,6 +43,13 @@ def load_authorities(context: ssl.SSLContext, certificates: Pem) -> None:
             context.load_verify_locations(file)
         except ssl.SSLError:
             raise ConfigError(f"{certificates}: holds no certificate that can be read; expected PEM") from None
+
+
+def count_certificates(certificates: Pem) -> int:
+    """How many there are; at least one."""
+    context = client_context()
+    load_authorities(context, certificates)
+    return context.cert_store_stats()["x509"]
 
 
 def openssl_reason(error: OSError) -> str:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kraft_bundle import compiled_modules
 
-from api.certificate_renewal import renew_certificates, watched_certificates
+from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
@@ -266,6 +266,7 @@ class _Process:
         self._config = config
         self._ready_line = ready_line
         self._tls = tls
+        self._certificates = CertificateRenewal(tls)
         self._log = event_log.logger()
         self._loop = asyncio.get_running_loop()
         self._stop_requested = asyncio.Event()
@@ -358,7 +359,7 @@ class _Process:
         failed = self._loop.create_task(self._node.failed.wait())
         log_rotation = self._loop.create_task(self._rotate_log())
         admin = partial(self._node.admin, timeout_s=FIRST_USER_S)
-        renewal = self._loop.create_task(renew_certificates(watched_certificates(self._config, self._tls)))
+        renewal = self._loop.create_task(self._certificates.run())
         first_user = self._loop.create_task(create_first_user(self._config.node_directory, admin))
         watchdog = self._loop.create_task(self._systemd.keep_alive())
         await asyncio.wait({stop, failed}, return_when=asyncio.FIRST_COMPLETED)

@@ -10,21 +10,33 @@ import ipaddress
 import re
 import ssl
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 from kraft.quorum_config import PeerTls
+from kraft.renewed_context import RenewedContext
+from kraft.tls_contexts import client_context, server_context
 
 _NODE_NAME: Final = re.compile(r"node-\d+")
 
 
-def server_context(tls: PeerTls) -> ssl.SSLContext:
+def accepting_context(tls: PeerTls) -> ssl.SSLContext:
     """The context for accepted connections; raises OSError for a missing or invalid file."""
-    return _context(tls, ssl.PROTOCOL_TLS_SERVER)
+    return _mutual(server_context(), tls)
 
 
-def client_context(tls: PeerTls) -> ssl.SSLContext:
+def dialing_context(tls: PeerTls) -> ssl.SSLContext:
     """The context for dialed connections; raises OSError for a missing or invalid file."""
-    return _context(tls, ssl.PROTOCOL_TLS_CLIENT)
+    return _mutual(client_context(), tls)
+
+
+def renewed_contexts(tls: PeerTls) -> tuple[RenewedContext, RenewedContext]:
+    """The accepting and the dialing context, which follow their files."""
+    files = tls.certificate_file, tls.key_file, tls.ca_file
+    return (
+        RenewedContext("peer listener", partial(accepting_context, tls), files),
+        RenewedContext("peer link to other nodes", partial(dialing_context, tls), files),
+    )
 
 
 def is_certificate_of(certificate: Mapping[str, Any] | None, node_id: int) -> bool:
@@ -56,11 +68,10 @@ def names_of(certificate: Mapping[str, Any]) -> list[str]:
     return [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
 
 
-def _context(tls: PeerTls, protocol: int) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
+def _mutual(context: ssl.SSLContext, tls: PeerTls) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    context.load_cert_chain(tls.certificate_file, tls.key_file)
+    context.load_cert_chain(tls.certificate_file, tls.key_file, password=lambda: "")  # never ask on the terminal
     context.load_verify_locations(tls.ca_file)
     return context

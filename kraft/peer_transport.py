@@ -11,7 +11,6 @@ full descriptor table nor a slow peer stops the listener.
 """
 
 import asyncio
-import contextlib
 import random
 from collections.abc import Callable
 from typing import Any, Final
@@ -20,7 +19,6 @@ from uuid import UUID
 import structlog
 from pysyncobj.transport import Transport
 
-from kraft.certificate_files import CHECK_S, CertificateFiles
 from kraft.peer_connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
 from kraft.peer_frames import (
     OLDEST_PROTOCOL_VERSION,
@@ -32,7 +30,7 @@ from kraft.peer_frames import (
     refusal_reason,
 )
 from kraft.peer_requests import PeerRequests
-from kraft.peer_tls import client_context, is_certificate_of, server_context
+from kraft.peer_tls import is_certificate_of, renewed_contexts
 from kraft.quorum_config import QuorumConfig
 from kraft.voters import Voter
 
@@ -68,9 +66,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._dialers: dict[int, asyncio.Task[None]] = {}
         self._refusals: dict[int | None, str] = {}
         self._server: asyncio.Server | None = None
-        self._server_tls = server_context(config.tls) if config.tls else None
-        self._client_tls = client_context(config.tls) if config.tls else None
-        self._certificate_check: asyncio.TimerHandle | None = None
+        self._server_tls = self._client_tls = None
+        if config.tls is not None:
+            self._server_tls, self._client_tls = renewed_contexts(config.tls)
         self._stopping = False
 
     # -- start and stop -----------------------------------------------------------------------------------------
@@ -86,9 +84,6 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             ssl_handshake_timeout=DIAL_TIMEOUT_S if self._server_tls else None,
             backlog=LISTEN_BACKLOG,
         )
-        if self._config.tls is not None and self._server_tls is not None and self._client_tls is not None:
-            files = self._config.tls.certificate_file, self._config.tls.key_file
-            self._check_certificate(CertificateFiles(*files, (self._server_tls, self._client_tls)))
         for node_id, (voter_host, voter_port) in self._config.voters.items():
             self.set_peer_endpoint(node_id, voter_host, voter_port)
 
@@ -116,18 +111,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._outbox_bytes.clear()
         if self._server is not None:
             self._server.close()
-        if self._certificate_check is not None:
-            self._certificate_check.cancel()
         for dialer in self._dialers.values():
             dialer.cancel()
         for connection in list(self._open):
             connection.close()
-
-    def _check_certificate(self, files: CertificateFiles) -> None:
-        """Use a renewed certificate for new links, now and again later. The node's listeners report invalid files."""
-        with contextlib.suppress(OSError):
-            files.reload_if_changed()
-        self._certificate_check = asyncio.get_running_loop().call_later(CHECK_S, self._check_certificate, files)
 
     # -- pysyncobj's Transport ----------------------------------------------------------------------------------
 

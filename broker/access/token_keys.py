@@ -24,6 +24,7 @@ from jwt.exceptions import PyJWTError
 from broker.access.token_settings import TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
+from kraft.tls_contexts import public_client_context
 
 ALGORITHMS: Final = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
@@ -161,6 +162,8 @@ def read_key_set(url: str) -> bytes:
     handlers: list[urllib.request.BaseHandler] = [_NoRedirects()]
     if parts.scheme == "http":  # this machine itself, which no proxy reaches
         handlers.append(urllib.request.ProxyHandler({}))
+    else:
+        handlers.append(urllib.request.HTTPSHandler(context=public_client_context()))
     content = b""
     try:
         with urllib.request.build_opener(*handlers).open(url, timeout=READ_DEADLINE_S) as answer:

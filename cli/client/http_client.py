@@ -27,6 +27,7 @@ from cli.local.ports import usual_http_port
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
+from kraft.tls_contexts import client_context, public_client_context
 
 DEFAULT_TIMEOUT_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 5.0
@@ -316,13 +317,14 @@ class HttpClient:
 
 
 def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.SSLContext:
+    if not (authority_file or authority):
+        return public_client_context()
+    context = client_context()
     try:
-        context = ssl.create_default_context(cafile=authority_file, cadata=authority)
+        context.load_verify_locations(cafile=authority_file, cadata=authority)
     except (OSError, ValueError) as error:  # an SSLError is an OSError
         reason = "holds no certificate in PEM" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
         raise Failure(f"the authority to trust ({authority_file or 'in --command-config'}): {reason}") from None
-    if authority_file is not None:
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a node's own certificate may be trusted by itself
     return context
 
 

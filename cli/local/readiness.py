@@ -64,10 +64,10 @@ def _exchange(connection: socket.socket, request: bytes) -> bytes:
 
 @cache
 def _context(trusted_file: "Path") -> "ssl.SSLContext":
-    import ssl  # noqa: PLC0415 - as above
+    from kraft.tls_contexts import client_context  # noqa: PLC0415 - as above
 
-    context = ssl.create_default_context(cafile=trusted_file)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the file may have the node's certificate alone
+    context = client_context()
+    context.load_verify_locations(trusted_file)
     return context
 
 

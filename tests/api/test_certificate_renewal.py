@@ -1,54 +1,110 @@
-"""A running node uses renewed certificates for new connections, and keeps the old ones while the new can't be used."""
+"""A running node uses renewed files for new connections, and keeps the old ones while the new can't be used."""
 
 import asyncio
 import contextlib
+import itertools
 import shutil
-import ssl
 
 import pytest
 import structlog
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from api import certificate_renewal
-from api.certificate_renewal import renew_certificates, watched_certificates
-from api.node_tls import _handshake, read_node_tls
-from broker.configuration.config import load_config
-from tests.api.secure_cluster import Authority
+from api.certificate_renewal import CertificateRenewal
+from api.node_tls import _handshake
+from kraft.peer_tls import renewed_contexts
+from kraft.quorum_config import PeerTls
+from kraft.tls_contexts import client_context, server_context
+from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
+from tests.api.test_trust import node_tls, refusal
 from tests.kraft.quorum_harness import until
 
+KEYS = {
+    "ECDSA": lambda: ec.generate_private_key(ec.SECP256R1()),
+    "RSA": lambda: rsa.generate_private_key(65537, 2048),
+    "Ed25519": ed25519.Ed25519PrivateKey.generate,
+}
 
-@pytest.fixture
-async def renewing(tmp_path, monkeypatch):
-    """A node's contexts and files while the task runs, and another valid certificate."""
+
+def named(name: str, key=None) -> Kind:
+    return Kind([issue(name, ROOT, NAMES, key=key)], [ROOT])
+
+
+class Links:
+    """All contexts of a node, and the other side of each."""
+
+    def __init__(self, folder, kind: Kind) -> None:
+        self.files = kind.write(folder)
+        self.tls, _ = node_tls(self.files)
+        accepting, dialing = renewed_contexts(PeerTls(*map(str, self.files.values())))
+        self.listeners = [self.tls.listener, self.tls.kafka["SSL"], accepting]
+        self.clients = [self.tls.proxy, self.tls.fetcher, dialing]
+        other = named("other").write(folder / "other")
+        self.client, self.server = client_context(), server_context()
+        self.client.check_hostname, self.server.verify_mode = False, self.client.verify_mode
+        for context in (self.client, self.server):
+            context.load_cert_chain(other["certificate"], other["key"])
+            context.load_verify_locations(other["authorities"])
+
+    def shown(self) -> set[str]:
+        """The names in the certificates that the node shows, as a server and as a client."""
+        seen = [_handshake(listener, self.client) for listener in self.listeners]
+        for client in self.clients:
+            connections = []
+            self.server.sni_callback = lambda connection, *_, found=connections: found.append(connection)
+            assert refusal(self.server, client) is None
+            seen.append(connections[0].getpeercert())
+        return {certificate["subject"][0][0][1] for certificate in seen}
+
+
+@pytest.mark.parametrize(("old", "new"), list(itertools.permutations(KEYS, 2)))
+def test_every_link_shows_the_renewed_certificate_whatever_the_kind_of_its_key(tmp_path, old, new):
+    links = Links(tmp_path, named("old", KEYS[old]()))
+    assert {"old"} == links.shown()
+    named("new", KEYS[new]()).write(tmp_path)
+    assert {"new"} == links.shown()
+
+
+def test_an_authority_that_was_replaced_is_trusted_no_longer(tmp_path):
+    kind = named("node")
+    links = Links(tmp_path, kind)
+    pairs = [(one, links.client) for one in links.listeners] + [(links.server, one) for one in links.clients]
+    links.files["authorities"].write_bytes(issue("next", None, AUTHORITY).pem)
+    assert all("certificate verify failed" in refusal(*pair) for pair in pairs)
+    kind.write(tmp_path)
+    assert not any(refusal(*pair) for pair in pairs)
+
+
+async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_path, monkeypatch):
     monkeypatch.setattr(certificate_renewal, "CHECK_S", 0.001)
-    authority = Authority(tmp_path, "authority")
-    files, other = authority.certify("node-1"), authority.certify("node-1.new")
-    stores = [f"{prefix}.ssl.{name}={path}" for prefix in ("http", "kafka", "peer") for name, path in (
-        ("certificate", files.certificate), ("key", files.key), ("authorities", authority.file)
-    )]  # fmt: skip
-    config, _ = load_config(
-        None, {}, [*stores, "http.listeners=https://127.0.0.1:0", "listeners=SASL_SSL://127.0.0.1:0"]
-    )
-    tls = read_node_tls(config, [])
-    task = asyncio.create_task(renew_certificates(watched_certificates(config, tls)))
-    yield (tls.listener, tls.kafka["SASL_SSL"]), files, other, ssl.create_default_context(cafile=authority.file)
+    links, new = Links(tmp_path, named("old")), named("new").write(tmp_path / "new")
+    task = asyncio.create_task(CertificateRenewal(links.tls).run())
+    with structlog.testing.capture_logs() as log:
+        shutil.copyfile(new["certificate"], links.files["certificate"])  # its key is still missing
+        await until(lambda: log)
+        assert {"old"} == links.shown()
+        shutil.copyfile(new["key"], links.files["key"])
+        await until(lambda: log[-1]["event"] == "certificate renewed")
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
+    assert {"new"} == links.shown()
+    assert [
+        ("certificate not renewed", str(links.files["certificate"])),
+        ("certificate renewed", str(links.files["certificate"])),
+    ] == [(entry["event"], entry["file"]) for entry in log]
+    assert "is not the key of" in log[0]["reason"]
 
 
-async def test_new_connections_see_the_renewed_certificate(renewing):
-    contexts, files, other, client = renewing
-    client.check_hostname = False
-
-    def names() -> list[str]:
-        return [_handshake(context, client)["subject"][0][0][1] for context in contexts]
-
-    assert ["node-1"] * 2 == names()
+def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
+    links = Links(tmp_path, named("old"))
+    renewal, before = CertificateRenewal(links.tls), [one.current for one in links.tls.contexts]
     with structlog.testing.capture_logs() as log:
-        shutil.copyfile(other.certificate, files.certificate)  # its key is still missing
-        await until(lambda: len(log) == 1)
-        assert ["node-1"] * 2 == names()
-        shutil.copyfile(other.key, files.key)
-        await until(lambda: len(log) == 2)
-    assert ["node-1.new"] * 2 == names()
-    assert ["certificate not renewed", "certificate renewed"] == [entry["event"] for entry in log]
+        renewal.reload()
+        assert not any(one.current in before for one in links.tls.contexts)
+        links.files["key"].unlink()
+        renewal.reload()
+        renewal.reload()
+        named("new").write(tmp_path)
+        renewal.reload()
+    assert ["certificate not renewed"] * 2 + ["certificate renewed"] == [entry["event"] for entry in log]

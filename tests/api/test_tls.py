@@ -31,6 +31,7 @@ from kraft.peer_frames import (
     decode_body,
     encode_frame,
 )
+from kraft.renewed_context import RenewedContext
 from tests.api.secure_cluster import HEADER_TIMEOUT_MS, TOPICS, Authority, SecureCluster, SecureNode, wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"
@@ -309,9 +310,9 @@ def test_clients_need_no_certificate_where_brokers_do_not_replicate(settings: Se
     two = "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094"
     tls, _ = settings.read(listeners=two)
     assert tls.fetcher is None
-    assert ssl.CERT_NONE == tls.kafka["SSL"].verify_mode
+    assert ssl.CERT_NONE == tls.kafka["SSL"].current.verify_mode
     tls, _ = settings.read(listeners=two, inter_broker_listener_name="SSL")
-    assert ssl.CERT_REQUIRED == tls.kafka["SSL"].verify_mode
+    assert ssl.CERT_REQUIRED == tls.kafka["SSL"].current.verify_mode
 
 
 @pytest.mark.parametrize("line_end", ["\n", " ", "\\n"])
@@ -330,7 +331,7 @@ def test_certificates_can_stand_in_the_configuration_itself(
         "ssl_truststore_certificates": authority.file.read_text().strip().replace("\n", line_end),
     }
     tls, warnings = settings.read(**none, **texts, ssl_key_password="opensesame")
-    assert (ssl.CERT_REQUIRED, []) == (tls.kafka["SSL"].verify_mode, warnings)
+    assert (ssl.CERT_REQUIRED, []) == (tls.kafka["SSL"].current.verify_mode, warnings)
     assert ["authority"] == trusted_names(tls.kafka["SSL"])
     message = settings.refusal(**none, **texts, ssl_key_password="wrong")
     assert message.startswith("ssl.keystore.key: can't be used")
@@ -344,7 +345,7 @@ def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     own = {"kafka_ssl_certificate": files.certificate, "kafka_ssl_key": files.key}
     at = {"listeners": "SASL_SSL://127.0.0.1:9092", "advertised_listeners": "SASL_SSL://Kafka.Example.com:9092"}
     tls, warnings = settings.read(**own, **at)
-    assert (ssl.CERT_NONE, []) == (tls.kafka["SASL_SSL"].verify_mode, warnings)
+    assert (ssl.CERT_NONE, []) == (tls.kafka["SASL_SSL"].current.verify_mode, warnings)
     _, (warning,) = settings.read(**own, **at | {"advertised_listeners": "SASL_SSL://other.example.com:9092"})
     assert "does not carry the name node-1" in warning
 
@@ -361,9 +362,9 @@ def test_a_wrong_file_stops_the_process_with_one_line(cluster: SecureCluster, tm
 # -- whom the proxy trusts -------------------------------------------------------------------------------------------
 
 
-def trusted_names(context: ssl.SSLContext | None) -> list[str]:
+def trusted_names(context: RenewedContext | None) -> list[str]:
     assert context is not None
-    found: list[Mapping[str, Any]] = context.get_ca_certs()
+    found: list[Mapping[str, Any]] = context.current.get_ca_certs()
     return [value for each in found for part in each["subject"] for key, value in part if key == "commonName"]
 
 
@@ -382,7 +383,7 @@ def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link
 def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -> None:
     plain = {"http_listeners": "http://127.0.0.1:8082", "http_ssl_certificate": None, "http_ssl_key": None}
     tls, warnings = settings.read(**plain, http_ssl_authorities=settings.values["peer.ssl.authorities"])
-    assert (NodeTls(None, None), 1) == (tls._replace(kafka={}, fetcher=None), len(warnings))
+    assert (NodeTls(None, None), 1) == (tls._replace(kafka={}, fetcher=None, peer=None), len(warnings))
     assert "http.ssl.authorities has no effect" in warnings[0]
 
 

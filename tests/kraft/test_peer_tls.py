@@ -120,14 +120,13 @@ async def test_a_certificate_of_another_node_is_refused_by_name(tmp_path, linked
     assert "the certificate does not carry the name node-2" in reasons
 
 
-async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, linked, monkeypatch):
-    monkeypatch.setattr(peer_transport, "CHECK_S", 0.01)
+async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, linked):
     authority = Authority(tmp_path)
     wrong, right = authority.node("node-9"), authority.node("node-2")
     is_linked, _ = await linked(authority.node("node-1"), wrong)
     assert not is_linked
     os.unlink(wrong.certificate_file)  # noqa: PTH108 - ruff has no rule against this one in a coroutine
-    await asyncio.sleep(0.03)  # sleeps: a check or two must find the file missing and go on
+    await asyncio.sleep(0.03)  # sleeps: a connection or two must find the file missing and go on
     shutil.copyfile(right.key_file, wrong.key_file)
     shutil.copyfile(right.certificate_file, wrong.certificate_file)
     await until(lambda: all(transport.connected_ids() for transport in linked.started))

@@ -5,7 +5,6 @@ at most `KEPT_BYTES_MAX`. The node follows no redirect, and no error repeats the
 """
 
 import asyncio
-import ssl
 from typing import Final
 from urllib.parse import quote
 
@@ -20,6 +19,8 @@ from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of
 from api.http.routing.paths import find_topic
+from kraft.renewed_context import RenewedContext
+from kraft.tls_contexts import public_client_context
 from metadata.integers import MAX_INT32
 
 ANSWER_S: Final = 5.0
@@ -108,7 +109,8 @@ class SchemaRegistry:
     async def _get(self, path: str, schema_id: int, bytes_max: int) -> _Registered:
         if self._session is None:
             # aiohttp's own context trusts no authority here (`api/http_imports.py`).
-            tls = ssl.create_default_context() if self._url.lower().startswith("https:") else True
+            is_encrypted = self._url.lower().startswith("https:")
+            tls = RenewedContext("schema registry", public_client_context) if is_encrypted else True
             connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
             self._session = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar())
         async with self._session.get(self._url + path, allow_redirects=False) as answer:

@@ -90,7 +90,9 @@ def _connected(host: str, port: int, *, is_encrypted: bool) -> socket.socket:
         return connection
     import ssl  # noqa: PLC0415 - slow to import
 
-    context = ssl.create_default_context()
+    from kraft.tls_contexts import client_context  # noqa: PLC0415 - as above
+
+    context = client_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # it reaches its own container only, and sends nothing secret
     return context.wrap_socket(connection)
