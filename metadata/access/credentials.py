@@ -20,10 +20,6 @@ class ScramMechanism(StrEnum):
         """The name in `hashlib`."""
         return "sha256" if self is ScramMechanism.SHA_256 else "sha512"
 
-    @property
-    def hash_bytes(self) -> int:
-        return 32 if self is ScramMechanism.SHA_256 else 64
-
 
 KeyField = Annotated[bytes, Meta(min_length=32, max_length=64)]
 UserField = Annotated[str, Meta(min_length=1, max_length=MAX_USER_CHARACTERS)]

@@ -76,8 +76,8 @@ def _credential(change: ScramCredentialUpsertion, mechanism: ScramMechanism) -> 
         problem = f"{change.iterations} iterations: from {MIN_ITERATIONS} to {MAX_ITERATIONS} are possible"
     elif not 1 <= len(change.salt) <= SALT_BYTES_MAX:
         problem = f"a salt of {len(change.salt)} bytes: from 1 to {SALT_BYTES_MAX} are possible"
-    elif len(change.salted_password) != mechanism.hash_bytes:
-        problem = f"a salted password of {len(change.salted_password)} bytes: {mechanism} has {mechanism.hash_bytes}"
-    else:
+    elif not change.salted_password:
+        problem = "an empty salted password"
+    else:  # Kafka takes any length, also one that no password can have
         return credential_of_salted(change.salted_password, mechanism, salt=change.salt, iterations=change.iterations)
     raise RefusedError(ErrorCode.UNACCEPTABLE_CREDENTIAL, problem)

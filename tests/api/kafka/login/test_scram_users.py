@@ -88,7 +88,8 @@ async def test_each_user_is_changed_or_refused_alone(admin):
         "few": (new("few", iterations=4095), unacceptable),
         "many": (new("many", iterations=16385), unacceptable),
         "unsalted": (new("unsalted", salt=b""), unacceptable),
-        "short": (new("short", salted=b"123"), unacceptable),
+        "empty": (new("empty", salted=b""), unacceptable),
+        "short": (new("short", salted=b"123"), ErrorCode.NONE),
         "": (new(""), unacceptable),
         "*": (new("*"), unacceptable),
         "two\nlines": (new("two\nlines"), unacceptable),
@@ -99,4 +100,4 @@ async def test_each_user_is_changed_or_refused_alone(admin):
     twice = [new("twice"), ScramCredentialDeletion("twice", SCRAM_SHA_512)]
     outcomes = await alter(admin, *(change for change, _ in changes.values()), *twice)
     assert {name: code for name, (_, code) in changes.items()} | {"twice": ErrorCode.DUPLICATE_RESOURCE} == outcomes
-    assert {"alice", "bob", "good"} == (await describe(admin)).keys()
+    assert {"alice", "bob", "good", "short"} == (await describe(admin)).keys()
