@@ -5,9 +5,9 @@ from typing import Any, Final
 
 import click
 
+from broker.configuration.units import parse_bytes_per_s
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import CLUSTER, HttpClient
-from cli.terminal.byte_rate import parse_bytes_per_s
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup

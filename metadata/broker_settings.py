@@ -8,16 +8,18 @@ leaders acknowledged (S2, S3).
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from metadata import topic_configs
+from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from metadata.image import Configs, Image
 
@@ -29,7 +31,12 @@ OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follow
 OF_TOPICS_ONLY: Final = frozenset({"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"})
 NOT_BROKER_WIDE: Final = OF_ELECTIONS | OF_REPLICAS | OF_TOPICS_ONLY
 THREADS: Final = "One event loop serves all clients."
+NO_REMOTE_STORAGE: Final = "There is no remote storage."
+NO_LOGINS: Final = "There is no Kerberos, and brokers know each other by their certificates."
+NO_JAVA: Final = "It chooses a part of Java."
+NO_TUNING: Final = "Coordinators and the cleaner have no such buffer or interval."
 FOLLOWER_RATE: Final = "follower.replication.throttled.rate"
+CLEANER_RATE: Final = "log.cleaner.io.max.bytes.per.second"
 LEADER_RATE: Final = "leader.replication.throttled.rate"
 
 
@@ -40,6 +47,8 @@ class DynamicSetting:
     config: TopicConfig
     topic_key: str | None
     is_of_one_broker: bool
+    metadata_version: int = FIRST_METADATA_VERSION
+    """From which on it can be set: a node can't describe a setting that it does not know."""
 
     @property
     def type(self) -> ConfigType:
@@ -80,6 +89,22 @@ def _ignored(name: str, default: int, documentation: str) -> DynamicSetting:
     return _limit(name, default, (1, MAX_INT64), text, has_effect=False)
 
 
+def _without_feature(reason: str, kind: ConfigType, defaults: Mapping[str, str]) -> Iterator[DynamicSetting]:
+    """Settings of what brokers do not have, by name with Kafka's default."""
+    for name, default in defaults.items():
+        config = TopicConfig(
+            name=name,
+            type=kind,
+            default=default,
+            broker_key=name,
+            documentation=f"Accepted without effect. {reason}",
+            minimum=0,
+            maximum={ConfigType.INT: MAX_INT32, ConfigType.DOUBLE: 1}.get(kind, MAX_INT64),
+            has_effect=False,
+        )
+        yield DynamicSetting(config, None, is_of_one_broker=True, metadata_version=OPERATIONS_METADATA_VERSION)
+
+
 def _topic_default(config: TopicConfig) -> DynamicSetting:
     return DynamicSetting(replace(config, name=config.broker_key), config.name, is_of_one_broker=False)
 
@@ -91,7 +116,7 @@ _ALL: Final = (
     _limit("log.cleaner.dedupe.buffer.size", 128 << 20, (1024, MAX_INT64),
            "Memory for the keys of one cleaning, 24 bytes each and a quarter of it free; what does not fit is "
            "cleaned next time."),
-    _limit("log.cleaner.io.max.bytes.per.second", 32 << 20, (1, MAX_INT64),
+    _limit(CLEANER_RATE, 32 << 20, (1, MAX_INT64),
            "How many bytes a second the cleaner reads and writes. Kafka: no limit."),
     _limit("max.connections", 10_000, (1, MAX_INT32),
            "Connections of all clients, HTTP and Kafka together. Above it one is closed, over HTTP with 429."),
@@ -108,6 +133,55 @@ _ALL: Final = (
     _ignored("num.recovery.threads.per.data.dir", 2, THREADS),
     _ignored("num.replica.fetchers", 1, "A broker follows each other broker with one fetcher."),
     _ignored("replica.alter.log.dirs.io.max.bytes.per.second", MAX_INT64, "No replica moves between log directories."),
+    *_without_feature(NO_REMOTE_STORAGE, ConfigType.BOOLEAN, {"follower.fetch.last.tiered.offset.enable": "false"}),
+    *_without_feature(NO_REMOTE_STORAGE, ConfigType.INT, {
+        "remote.fetch.max.wait.ms": "500",
+        "remote.log.manager.copier.thread.pool.size": "10",
+        "remote.log.manager.expiration.thread.pool.size": "10",
+        "remote.log.manager.follower.thread.pool.size": "2",
+        "remote.log.reader.threads": "10",
+    }),
+    *_without_feature(NO_REMOTE_STORAGE, ConfigType.LONG, {
+        "remote.list.offsets.request.timeout.ms": "30000",
+        "remote.log.index.file.cache.total.size.bytes": str(1 << 30),
+        "remote.log.manager.copy.max.bytes.per.second": str(MAX_INT64),
+        "remote.log.manager.fetch.max.bytes.per.second": str(MAX_INT64),
+    }),
+    *_without_feature(NO_LOGINS, ConfigType.STRING, {
+        "sasl.kerberos.kinit.cmd": "/usr/bin/kinit",
+        "sasl.kerberos.service.name": "",
+        "sasl.mechanism.inter.broker.protocol": "GSSAPI",
+    }),
+    *_without_feature(NO_LOGINS, ConfigType.LIST, {"sasl.kerberos.principal.to.local.rules": "DEFAULT"}),
+    *_without_feature(NO_LOGINS, ConfigType.LONG, {"sasl.kerberos.min.time.before.relogin": "60000"}),
+    *_without_feature(NO_LOGINS, ConfigType.INT, {
+        "sasl.login.refresh.buffer.seconds": "300",
+        "sasl.login.refresh.min.period.seconds": "60",
+    }),
+    *_without_feature(NO_LOGINS, ConfigType.DOUBLE, {
+        "sasl.kerberos.ticket.renew.jitter": "0.05",
+        "sasl.kerberos.ticket.renew.window.factor": "0.8",
+        "sasl.login.refresh.window.factor": "0.8",
+        "sasl.login.refresh.window.jitter": "0.05",
+    }),
+    *_without_feature(NO_JAVA, ConfigType.LIST, {"metric.reporters": "org.apache.kafka.common.metrics.JmxReporter"}),
+    *_without_feature(NO_JAVA, ConfigType.STRING, {
+        "ssl.keymanager.algorithm": "SunX509",
+        "ssl.provider": "",
+        "ssl.secure.random.implementation": "",
+        "ssl.trustmanager.algorithm": "PKIX",
+    }),
+    *_without_feature(NO_TUNING, ConfigType.DOUBLE, {"log.cleaner.io.buffer.load.factor": "0.9"}),
+    *_without_feature(NO_TUNING, ConfigType.INT, {
+        "group.consumer.assignment.interval.ms": "1000",
+        "group.coordinator.cached.buffer.max.bytes": "1048588",
+        "group.share.assignment.interval.ms": "1000",
+        "group.streams.assignment.interval.ms": "1000",
+        "share.coordinator.cached.buffer.max.bytes": "1048588",
+    }),
+    *_without_feature("Leaders always verify that a partition belongs to a transaction.", ConfigType.BOOLEAN, {
+        "transaction.partition.verification.enable": "true",
+    }),
 )
 # fmt: on
 DYNAMIC_SETTINGS: Final[Mapping[str, DynamicSetting]] = {setting.config.name: setting for setting in _ALL}
@@ -120,7 +194,7 @@ def find_setting(name: str, *, broker_id: int) -> DynamicSetting:
         raise RefusedError(
             ErrorCode.INVALID_REQUEST,
             f"config {name!r} can't be changed while brokers run: set it in the nodes' configuration; those that can "
-            f"are {', '.join(sorted(DYNAMIC_SETTINGS))}",
+            f"are {', '.join(sorted(key for key, one in DYNAMIC_SETTINGS.items() if one.config.has_effect))}",
         )
     if broker_id != CLUSTER_WIDE and not setting.is_of_one_broker:
         raise RefusedError(
@@ -133,7 +207,15 @@ def find_setting(name: str, *, broker_id: int) -> DynamicSetting:
 
 def validate(name: str, text: str, *, broker_id: int) -> str:
     """The value in canonical text; raises RefusedError."""
-    return topic_configs.validate_value(find_setting(name, broker_id=broker_id).config, text)
+    config = find_setting(name, broker_id=broker_id).config
+    return topic_configs.validate_value(config, whole_rate(text) if name == CLEANER_RATE else text)
+
+
+def whole_rate(text: str) -> str:
+    """Kafka's rate of the cleaner, a double that is 1.8E308 by default, as a whole number; other text is unchanged."""
+    if re.fullmatch(r"[0-9]{1,19}(\.[0-9]{1,19}|(\.[0-9]{1,19})?[eE]\+?[0-9]{1,3})", text.strip()) is None:
+        return text
+    return str(int(min(float(text), MAX_INT64)))
 
 
 def dynamic_topic_defaults(broker_configs: Mapping[int, Configs]) -> dict[str, str]:

@@ -16,6 +16,7 @@ from metadata.decision_context import DecisionContext
 from metadata.named_partitions import find_topic_by_name
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import ConfigType
+from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
 
 Validate = Callable[[str, str], str]
@@ -75,6 +76,8 @@ def alter_broker_configs(
         validate=lambda name, text: broker_settings.validate(name, text, broker_id=broker_id),
         in_force=lambda name: configs.get(name, broker_settings.DYNAMIC_SETTINGS[name].default),
     )
+    for name in changes.to_set:
+        check_setting(context.image, name, broker_settings.DYNAMIC_SETTINGS[name].metadata_version)
     if request.replaces:
         changes = _delete_unnamed(changes, configs)
     if request.validate_only or changes.after(configs) == configs:

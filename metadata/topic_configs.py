@@ -51,6 +51,7 @@ class TopicConfig:
     minimum: int = -MAX_INT64 - 1
     maximum: int = MAX_INT64
     choices: tuple[str, ...] = ()
+    """Without any, and without `items`, a text or a list may hold anything."""
     items: str = ""
     """The pattern of the items of a list without `choices`; `*` and an empty list are valid too."""
     has_effect: bool = True
@@ -287,7 +288,7 @@ def canonical(config: TopicConfig, text: str) -> str | None:
     if config.type is ConfigType.BOOLEAN:
         return text.lower() if text.lower() in ("true", "false") else None
     if config.type is ConfigType.STRING:
-        return text if text in config.choices else None
+        return text if text in config.choices or not config.choices else None
     if config.type is ConfigType.LIST:
         return _canonical_list(config, [part.strip() for part in text.split(",")])
     if config.type is ConfigType.DOUBLE:
@@ -302,7 +303,7 @@ def _canonical_list(config: TopicConfig, parts: list[str]) -> str | None:
     if config.items:
         is_allowed = parts in ([""], ["*"]) or all(re.fullmatch(config.items, part) for part in parts)
     else:
-        is_allowed = parts == [""] or all(part in config.choices for part in parts)
+        is_allowed = parts == [""] or not config.choices or all(part in config.choices for part in parts)
     return ",".join(dict.fromkeys(parts)) if is_allowed else None
 
 

@@ -71,6 +71,12 @@ def check_transactions(image: Image) -> None:
         raise _needs(image, TRANSACTIONS_METADATA_VERSION, "a transaction")
 
 
+def check_setting(image: Image, name: str, needed: int) -> None:
+    """Refuse a dynamic setting (UNSUPPORTED_VERSION) while some node of the cluster might not know it."""
+    if image.cluster_metadata_version < needed:
+        raise _needs(image, needed, f"config {name!r}")
+
+
 def check_controller(image: Image, request: AdminRequest, controller_id: int) -> None:
     """Refuse a request that the controller cannot read, since its node runs an older release."""
     controller = image.brokers.get(controller_id)

@@ -67,7 +67,7 @@ class BrokerConfigEntry:
 def describe_broker(config: NodeConfig, broker_configs: Mapping[int, Configs]) -> list[BrokerConfigEntry]:
     """All settings of this broker, by name."""
     names = sorted({*KEYS, *DYNAMIC_SETTINGS})
-    return [_entry(name, config, broker_configs) for name in names]
+    return [describe_setting(name, config, broker_configs) for name in names]
 
 
 def describe_cluster_wide(broker_configs: Mapping[int, Configs]) -> list[BrokerConfigEntry]:
@@ -80,7 +80,8 @@ def describe_cluster_wide(broker_configs: Mapping[int, Configs]) -> list[BrokerC
     return found
 
 
-def _entry(name: str, config: NodeConfig, broker_configs: Mapping[int, Configs]) -> BrokerConfigEntry:
+def describe_setting(name: str, config: NodeConfig, broker_configs: Mapping[int, Configs]) -> BrokerConfigEntry:
+    """One setting of `KEYS` or `DYNAMIC_SETTINGS`."""
     synonyms = []
     places = (
         (broker_configs.get(config.node_id, {}), ConfigSource.DYNAMIC_BROKER),

@@ -19,11 +19,14 @@ from broker.configuration.config_keys import (
     KEYS,
     PATH_KEYS,
 )
+from broker.configuration.config_providers import ConfigProviders, is_of_providers
 from broker.configuration.config_rules import assemble
-from broker.configuration.config_values import ConfigError, Listener
+from broker.configuration.config_values import ConfigError, Listener, split_list
 from broker.configuration.declaration import HIDDEN
-from broker.configuration.listener_keys import LISTENER_KEYS, has_escapes, is_path, is_secret, listener_key
+from broker.configuration.kafka_defaults import adapt_kafka_defaults
+from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
+from broker.configuration.units import without_unit
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
 
@@ -40,14 +43,10 @@ def load_config(
     """
     warnings: list[str] = []
     settings: dict[str, Setting] = {}
-    layers = [
-        *(_from_file(Path(file)) if file is not None else []),
-        *_from_environment(environ, warnings),
-        *(_from_override(text) for text in overrides),
-    ]
-    for setting in layers:
+    for setting in _read_settings(None if file is None else Path(file), environ, overrides, warnings):
         if _is_known(setting, warnings):
-            settings[setting.key] = setting
+            settings[setting.key] = _without_unit(setting)
+    settings = adapt_kafka_defaults(settings, warnings)
     values, topic_defaults = _parse(settings)
     config = assemble(values, topic_defaults, settings, warnings)
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
@@ -55,17 +54,47 @@ def load_config(
     return replace(config, stated=stated), warnings
 
 
-def _from_file(path: Path) -> list[Setting]:
-    folder = path.absolute().parent
+def _read_settings(
+    file: Path | None, environ: Mapping[str, str], overrides: Iterable[str], warnings: list[str]
+) -> list[Setting]:
+    """The setting that wins for each key, with the values of its variables; paths in the file become absolute."""
+    folder = Path() if file is None else file.absolute().parent
+    in_file = {setting.key: setting for setting in ([] if file is None else read_config_file(file))}
+    others = {one.key: one for one in (*_from_environment(environ, warnings), *map(_from_override, overrides))}
+    providers = ConfigProviders(in_file | others, environ, folder)
     found = []
-    for setting in read_config_file(path):
-        value = setting.value
-        if (setting.key in PATH_KEYS or is_path(setting.key)) and value:
-            value = ",".join(os.path.normpath(folder / item.strip()) for item in value.split(",") if item.strip())
-        elif has_escapes(setting.key) and path.suffix.lower() != ".toml":
-            value = unescaped(value)
-        found.append(setting._replace(value=value))
+    for key, stated in (in_file | others).items():
+        if is_of_providers(key):
+            continue
+        try:
+            setting = providers.resolve(stated)
+        except ConfigError as error:
+            if key in KEYS or listener_key(key) is not None:
+                raise
+            warnings.append(str(error))
+            setting = stated._replace(value="")
+        has_paths = key not in others and (key in PATH_KEYS or is_path(key))
+        found.append(_with_paths_from(folder, setting) if has_paths else setting)
     return found
+
+
+def _with_paths_from(folder: Path, setting: Setting) -> Setting:
+    """Make its paths absolute. A backslash is an escape, unless the path exists with the backslash in its name."""
+    paths = split_list(setting.value)
+    if "\\" in setting.written:
+        paths = [
+            path
+            for written in split_list(setting.written)
+            for path in ([written] if os.path.lexists(folder / written) else split_list(unescaped(written)))
+        ]
+    return setting._replace(value=",".join(os.path.normpath(folder / path) for path in paths))
+
+
+def _without_unit(setting: Setting) -> Setting:
+    try:
+        return setting._replace(value=without_unit(setting.key, setting.value))
+    except ValueError as error:
+        raise refuse(setting, f"expected {error}") from None
 
 
 def _from_environment(environ: Mapping[str, str], warnings: list[str]) -> list[Setting]:
@@ -77,7 +106,7 @@ def _from_environment(environ: Mapping[str, str], warnings: list[str]) -> list[S
             continue
         if (key := names.get(variable)) is not None:
             found.append(Setting(key, value, f"environment, {variable}"))
-        elif listener_key(name := _listener_setting(variable)) is not None:
+        elif listener_key(name := _key_of(variable)) is not None or is_of_providers(name):
             found.append(Setting(name, value, f"environment, {variable}"))
         elif variable.startswith(kafka_only):
             warnings.append(f"{variable} (environment) is a setting of Kafka that has no effect here")
@@ -92,7 +121,7 @@ def _variable(key: str) -> str:
     return ENVIRONMENT_PREFIX + key.upper().replace(".", "_").replace("-", "_")
 
 
-def _listener_setting(variable: str) -> str:
+def _key_of(variable: str) -> str:
     """The key, by the rules of Kafka's images: `_` is a dot, `__` an underscore and `___` a hyphen."""
     words = variable.removeprefix(ENVIRONMENT_PREFIX).replace("___", "-").replace("__", "\0")
     return words.replace("_", ".").replace("\0", "_").lower()

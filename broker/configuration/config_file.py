@@ -3,19 +3,20 @@
 Knows no keys. In TOML, the table `[log.segment]` with `bytes = 1` is the setting `log.segment.bytes=1`.
 """
 
-import codecs
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from broker.configuration.config_values import ConfigError
+from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 
-_ENCODINGS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
-"""By the byte-order mark that Windows editors put before the text."""
-_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
+_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[^u]|\Z)")
+r"""Java refuses a `\u` without four digits. Here it stays as it is, as in `DOMAIN\user`."""
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
-_ASSIGNMENT = re.compile(r"(?P<key>[^\s=:]+)\s*[=:\s]\s*(?P<value>.*)")
+_ASSIGNMENT = re.compile(r"(?P<key>(?:[^\s=:\\]|\\.)++)(?P<separator>\s*[=:]\s*|\s*)(?P<value>.*)")
+_KEY_ALONE = re.compile(r"[\w-]+(\.[\w-]+)+")
+"""A line with nothing else sets an empty value. Other such lines may be of a private key, and are never shown."""
 
 
 class Setting(NamedTuple):
@@ -24,6 +25,8 @@ class Setting(NamedTuple):
     key: str
     value: str
     source: str
+    written: str = ""
+    """The value as a properties file has it, with its escapes; empty for other sources."""
 
 
 def refuse(setting: Setting, reason: str) -> ConfigError:
@@ -38,44 +41,56 @@ def read_config_file(path: Path) -> list[Setting]:
 
 
 def read_text(path: Path) -> str:
-    """The text of a configuration file, in UTF-8 or as its byte-order mark says, with Unix newlines."""
+    """The text of a configuration file, with Unix newlines. Only TOML can't be in Latin-1, Java's encoding."""
     try:
-        content = path.read_bytes()
+        return decode_text(path.read_bytes(), or_latin_1=path.suffix.lower() != ".toml")
     except FileNotFoundError:
         raise ConfigError(f"{path}: no such configuration file") from None
     except OSError as error:
         raise ConfigError(f"{path}: can't be read: {error.strerror}") from None
-    encoding = next((name for mark, name in _ENCODINGS.items() if content.startswith(mark)), "utf-8")
-    try:
-        text = content.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = 1 + content[: error.start].count(b"\n")
-        raise ConfigError(f"{path}, line {line}: not a text file in UTF-8: save it as such") from None
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    except NotTextError as error:
+        raise ConfigError(f"{path}, {error}") from None
 
 
 def properties_settings(text: str, path: Path) -> Iterator[Setting]:
-    """Parse Java's properties: `key=value`, `key: value`, comments with `#` or `!`; a backslash continues a line."""
-    pending, first_line = "", 0
-    for number, line in enumerate(text.splitlines(), start=1):
-        piece = line.strip() if not pending else line.lstrip()
-        if not pending and (not piece or piece[0] in "#!"):
-            continue
-        first_line = first_line if pending else number
-        if piece.endswith("\\") and not piece.endswith("\\\\"):
-            pending += piece[:-1]
-            continue
-        statement, pending = (pending + piece).strip(), ""
+    """Parse properties as Java does: `key=value`, `key: value` or `key value`, with escapes in both.
+
+    Values lose the white space around them, as in Kafka.
+    """
+    for number, statement in _statements(text):
         match = _ASSIGNMENT.fullmatch(statement)
-        if match is None:
-            raise ConfigError(f"{path}, line {first_line}: expected key=value")  # the line may be of a private key
-        yield Setting(match["key"], match["value"].strip(), f"{path.name}, line {first_line}")
-    if pending:
-        raise ConfigError(f"{path}, line {first_line}: the file ends in the middle of a continued line")
+        if match is None or not (match["separator"] or _KEY_ALONE.fullmatch(unescaped(statement))):
+            raise ConfigError(f"{path}, line {number}: expected key=value")
+        written = match["value"].strip()
+        written = written[:-1] if _is_continued(written) else written  # it escaped a space
+        yield Setting(unescaped(match["key"]), unescaped(written).strip(), f"{path.name}, line {number}", written)
+
+
+def _statements(text: str) -> Iterator[tuple[int, str]]:
+    """The lines that are no comments, each with those that continue it, and the number of its first."""
+    lines = text.split("\n")  # splitlines() would also split at characters that Latin-1 has
+    pieces: list[str] = []
+    first = 0
+    for number, (line, following) in enumerate(zip([*lines, ""], [*lines[1:], "", ""], strict=True), start=1):
+        piece = line.lstrip(BYTE_ORDER_MARK).lstrip()  # files that were joined have a mark each
+        if not pieces and (not piece or piece[0] in "#!"):
+            continue
+        first = first if pieces else number
+        if following[:1].isspace() and following.strip() and _is_continued(piece.rstrip()):
+            piece = piece.rstrip()  # spaces after the backslash can't be seen, and the indentation shows the intent
+        if _is_continued(piece):
+            pieces += [piece[:-1]] if piece[:-1] else []
+        else:
+            yield first, "".join([*pieces, piece])
+            pieces = []
+
+
+def _is_continued(line: str) -> bool:
+    return (len(line) - len(line.rstrip("\\"))) % 2 == 1
 
 
 def unescaped(text: str) -> str:
-    """Java's escapes in a properties file; characters above U+FFFF are two of them."""
+    """Replace Java's escapes in a properties file; characters above U+FFFF are two of them."""
 
     def plain(match: re.Match[str]) -> str:
         code = match[1]
@@ -85,8 +100,15 @@ def unescaped(text: str) -> str:
 
 
 def escaped(text: str) -> str:
-    """The text as a properties file has it."""
-    return text.replace("\\", "\\\\")
+    """The value as a properties file has it."""
+    return text.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r")
+
+
+def with_lines(text: str, lines: list[str]) -> str:
+    """The text of a properties file with more lines at its end."""
+    before = text.removesuffix("\n")
+    ends = "\n\n" if _is_continued(before) else "\n" if before else ""
+    return before + ends + "\n".join([*lines, ""])
 
 
 def _toml_settings(text: str, path: Path) -> Iterator[Setting]:

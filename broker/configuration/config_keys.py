@@ -70,7 +70,8 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Addresses for Kafka clients and other brokers, as `NAME://host:port`.",
         field="kafka_listeners", default_text="`PLAINTEXT://127.0.0.1:9092`", kind="list"),
     Key("advertised.listeners", listeners(),
-        "The address of each listener for clients, by name. Required for a listener that binds all addresses.",
+        "The address of each listener for clients, by name. Without a host: the listener's, else this machine's name. "
+        "Required for a listener at `0.0.0.0` or `[::]`.",
         field="advertised_kafka", default_text="those of `listeners`", kind="list"),
     Key("listener.security.protocol.map", listener_protocols,
         "Protocol of each listener name: `CLIENTS:SASL_SSL,BROKERS:SSL`.",
@@ -184,9 +185,12 @@ def default_of(name: str) -> Any:
 PATH_KEYS: Final = frozenset(name for name, key in KEYS.items() if key.type in ("path", "paths"))
 
 _KAFKA_NAMES: Final = """
+add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms cordoned.log.dirs
+follower.fetch.last.tiered.offset.enable internal.metadata.delete.delay.millis internal.metadata.max.batch.size.in.bytes
+remote.list.offsets.request.timeout.ms transaction.two.phase.commit.enable unclean.leader.election.interval.ms
 advertised.host.name advertised.port alter.config.policy.class.name alter.log.dirs.replication.quota.window.num
 alter.log.dirs.replication.quota.window.size.seconds auto.include.jmx.reporter
-broker.id.generation.enable client.quota.callback.class config.providers
+broker.id.generation.enable client.quota.callback.class
 control.plane.listener.name controlled.shutdown.enable controlled.shutdown.max.retries
 controlled.shutdown.retry.backoff.ms controller.performance.always.log.threshold.ms
 controller.performance.sample.period.ms controller.quorum.append.linger.ms controller.quorum.auto.join.enable

@@ -6,6 +6,7 @@ reachable from other machines without client certificates (S9).
 Invariants: `advertised` has one entry for each listener, in the same order; the replication listener is one of them.
 """
 
+import socket
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -146,7 +147,7 @@ def _advertised(
     by_name = {listener.name: listener for listener in named if listener.name not in controllers}
     if unknown := by_name.keys() - {listener.name for listener in clients}:
         raise refuse(settings["advertised.listeners"], f"listeners has no {min(unknown)}")
-    advertised = tuple(by_name.get(one.name, one).with_tls(tls=one.tls) for one in clients)
+    advertised = tuple(_with_host(by_name.get(one.name, one), one) for one in clients)
     for listener in advertised:
         if listener.host in ALL_ADDRESSES:
             reason = "others need one address that reaches this node, not all of them"
@@ -154,6 +155,12 @@ def _advertised(
                 raise refuse(settings["advertised.listeners"], reason)
             raise ConfigError(f"advertised.listeners has no {listener.name}: {listener} is every address; {reason}")
     return advertised
+
+
+def _with_host(advertised: Listener, listener: Listener) -> Listener:
+    """An address without a host means this machine's name, as in Kafka, unless the listener has one address only."""
+    host = advertised.host or (socket.getfqdn() if listener.host in ALL_ADDRESSES else listener.host)
+    return replace(advertised, host=host, tls=listener.tls)
 
 
 def _replication(name: str | None, clients: tuple[Listener, ...], settings: Settings) -> str | None:

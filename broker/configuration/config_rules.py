@@ -69,7 +69,7 @@ def assemble(
     _check_ports(config)
     _check_times(config, settings)
     _check_bounds(config, settings)
-    return config
+    return _with_both_families(config)
 
 
 def _check_one_id(settings: Mapping[str, Setting]) -> None:
@@ -221,6 +221,25 @@ def _check_ports(config: NodeConfig) -> None:
     for name, host, port in places:
         if port and (other := used.setdefault((host, port), name)) != name:
             raise ConfigError(f"{name}: the address is already used by {other}; give it another port")
+
+
+def _with_both_families(config: NodeConfig) -> NodeConfig:
+    """Let `[::]` serve IPv4 too, as in Java, unless another listener has its port.
+
+    An empty host gets a socket for each family, so ACLs and quotas see the addresses of IPv4 in their usual form.
+    """
+    peer_host, peer_port = config.peer_listener
+    ports = [peer_port, *(one.port for one in (*config.http_listeners, *config.kafka_listeners))]
+
+    def host_of(host: str, port: int) -> str:
+        return "" if host == "::" and port != 0 and ports.count(port) == 1 else host
+
+    return replace(
+        config,
+        peer_listener=(host_of(peer_host, peer_port), peer_port),
+        http_listeners=tuple(replace(one, host=host_of(one.host, one.port)) for one in config.http_listeners),
+        kafka_listeners=tuple(replace(one, host=host_of(one.host, one.port)) for one in config.kafka_listeners),
+    )
 
 
 def _check_times(config: NodeConfig, settings: Mapping[str, Setting]) -> None:

@@ -85,15 +85,18 @@ class ListenerKey(NamedTuple):
     key: str
 
 
+def split_listener_key(name: str) -> ListenerKey | None:
+    """None if this is no setting of one listener."""
+    match = _LISTENER_KEY.fullmatch(name)
+    return match and ListenerKey(match["listener"].upper(), (match["mechanism"] or "").upper(), match["key"])
+
+
 def listener_key(name: str) -> ListenerKey | None:
     """None if this is no setting of one listener, or one without effect."""
-    match = _LISTENER_KEY.fullmatch(name)
-    if match is None or not (
-        match["key"].startswith(OAUTHBEARER)
-        or (match["key"] in LISTENER_KEYS and (not match["mechanism"] or match["key"] == REAUTHENTICATION))
-    ):
-        return None
-    return ListenerKey(match["listener"].upper(), (match["mechanism"] or "").upper(), match["key"])
+    at = split_listener_key(name)
+    if at is None or at.key.startswith(OAUTHBEARER):
+        return at
+    return at if at.key in LISTENER_KEYS and (not at.mechanism or at.key == REAUTHENTICATION) else None
 
 
 def is_secret(name: str) -> bool:
@@ -103,11 +106,6 @@ def is_secret(name: str) -> bool:
 
 def is_path(name: str) -> bool:
     return _kind(name) == "path"
-
-
-def has_escapes(name: str) -> bool:
-    """Whether a backslash in a properties file escapes the next character, as in Java. Paths keep theirs."""
-    return name == "super.users" or _kind(name) in ("rules", "text", HIDDEN)
 
 
 def _kind(name: str) -> str:

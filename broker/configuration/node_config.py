@@ -22,6 +22,7 @@ from broker.configuration.config_values import (
     word,
 )
 from broker.configuration.declaration import HIDDEN, dynamic_setting, setting, switch
+from broker.configuration.kafka_defaults import HEARTBEAT_INTERVAL_MS_MAX
 from broker.configuration.listener_tls import ClientAuth, ListenerTls
 from broker.configuration.part_settings import (
     CleaningSettings,
@@ -193,8 +194,8 @@ class NodeConfig:
         "Fence a broker after this long without a heartbeat; at least twice the heartbeat interval.",
     )
     broker_heartbeat_interval_ms: int = setting(
-        "broker.heartbeat.interval.ms", Integer(50, 500), 500,
-        "Interval of a broker's heartbeats to the controller, 50 to 500.",
+        "broker.heartbeat.interval.ms", Integer(50, HEARTBEAT_INTERVAL_MS_MAX), HEARTBEAT_INTERVAL_MS_MAX,
+        "Interval of a broker's heartbeats to the controller, from 50; a higher value than 500 counts as 500.",
     )
     quorum_election_timeout_ms: int = setting(
         "controller.quorum.election.timeout.ms", Integer(100, 60_000), 400,

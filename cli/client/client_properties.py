@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from broker.configuration.config_file import properties_settings, read_text, unescaped
+from broker.configuration.config_file import properties_settings, read_text
 from broker.configuration.config_values import ConfigError
 from cli.terminal.failure import ExitCode, Failure
 
@@ -34,7 +34,7 @@ class ClientProperties:
 def read_client_properties(path: Path) -> ClientProperties:
     """Read the file; raises Failure for one that can't be used, without its content."""
     try:
-        found = {setting.key: unescaped(setting.value) for setting in properties_settings(read_text(path), path)}
+        found = {setting.key: setting.value for setting in properties_settings(read_text(path), path)}
     except ConfigError as error:
         raise Failure(str(error), ExitCode.USAGE) from None
     protocol = found.get("security.protocol", "PLAINTEXT").upper()

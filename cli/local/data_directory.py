@@ -8,7 +8,6 @@ password. One `up`, `down` or `purge` at a time holds the folder's lock.
 import fcntl
 import json
 import os
-import re
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -16,6 +15,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from broker.configuration.config_file import read_config_file, read_text, with_lines
+from broker.configuration.config_values import ConfigError
 from cli.terminal.failure import ExitCode, Failure
 
 FORMAT_VERSION: Final = 1
@@ -23,8 +24,6 @@ HOST: Final = "127.0.0.1"
 STORED_FIELDS: Final = ("node_id", "http_port", "kafka_port", "peer_port", "is_voter")
 ADMIN: Final = "admin"
 """The user that `kraft up --secure` creates, who may do everything."""
-_HTTPS_SETTING: Final = re.compile(r"^[ \t]*http\.(listeners|ssl\.certificate)[ \t]*[=: \t][ \t]*(\S+)", re.MULTILINE)
-_LISTENERS_KEY: Final = re.compile(r"^[ \t]*listeners[ \t]*[=: \t]", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,13 +178,18 @@ def read_cluster(directory: Path) -> LocalCluster | None:
 
 def _with_own_certificate(node: LocalNode) -> LocalNode:
     """The node as its operator changed it: with HTTPS if its file says so."""
-    try:
-        found = dict(_HTTPS_SETTING.findall(node.config_file.read_text(encoding="utf-8-sig")))
-    except (OSError, UnicodeDecodeError):
-        return node  # the node reports it when it starts
-    if not found.get("listeners", "").startswith("https://") or "ssl.certificate" not in found:
+    found = _stated(node) or {}
+    if not found.get("http.listeners", "").lower().startswith("https://") or "http.ssl.certificate" not in found:
         return node
-    return replace(node, trusted_file=node.directory / found["ssl.certificate"])
+    return replace(node, trusted_file=node.directory / found["http.ssl.certificate"])
+
+
+def _stated(node: LocalNode) -> dict[str, str] | None:
+    """The settings in the node's file; None if it can't be read, which the node reports when it starts."""
+    try:
+        return {setting.key: setting.value for setting in read_config_file(node.config_file)}
+    except ConfigError:
+        return None
 
 
 def require_cluster(directory: Path) -> LocalCluster:
@@ -225,14 +229,10 @@ def write_cluster(cluster: LocalCluster) -> None:
 
 def add_kafka_listener(node: LocalNode) -> None:
     """Add `listeners` to a node's file that lacks it."""
-    try:
-        text = node.config_file.read_text(encoding="utf-8-sig")
-    except (FileNotFoundError, UnicodeDecodeError):
-        return  # the node reports it when it starts
-    if _LISTENERS_KEY.search(text) is None:
-        ended = "" if text.endswith("\n") else "\n"
-        with node.config_file.open("a", encoding="utf-8") as file:
-            file.write(f"{ended}listeners=PLAINTEXT://{node.kafka}\n")
+    found = _stated(node)
+    if found is not None and "listeners" not in found:
+        text = with_lines(read_text(node.config_file), [f"listeners=PLAINTEXT://{node.kafka}"])
+        node.config_file.write_text(text, encoding="utf-8")
 
 
 @contextmanager

@@ -13,8 +13,6 @@ from typing import Final
 
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file
-from broker.configuration.config_values import split_list
-from broker.configuration.listener_keys import has_escapes
 from broker.configuration.meta_properties import META_PROPERTIES, format_directory, new_cluster_id
 from cli.local.data_directory import LocalCluster, LocalNode, write_cluster
 from cli.local.ports import free_node_ports, usual_ports
@@ -161,7 +159,7 @@ def config_text(cluster: LocalCluster, node: LocalNode, settings: Sequence[str])
 
 
 def common_settings(cluster: LocalCluster) -> list[str]:
-    """The nodes' other settings, as key=value, from the first file that exists.
+    """The nodes' other settings, as lines of their files, from the first file that exists.
 
     A new node needs them too, since a leader applies its own `min.insync.replicas`.
     """
@@ -172,7 +170,7 @@ def common_settings(cluster: LocalCluster) -> list[str]:
             found = read_config_file(node.config_file)
         except ConfigError as error:
             raise Failure(str(error), ExitCode.USAGE) from None
-        return [f"{setting.key}={setting.value}" for setting in found if setting.key not in OWNED_KEYS]
+        return [f"{setting.key}={setting.written}" for setting in found if setting.key not in OWNED_KEYS]
     return []
 
 
@@ -197,8 +195,7 @@ def node_environment() -> dict[str, str]:
 
 def as_written(settings: Sequence[str]) -> list[str]:
     """Settings of the command line as a properties file has them, where a backslash escapes the next character."""
-    parted = [setting.partition("=") for setting in settings]
-    return [f"{key}={escaped(value) if has_escapes(key.strip()) else value}" for key, _, value in parted]
+    return [escaped(setting) for setting in settings]
 
 
 def normalise_settings(settings: Sequence[str]) -> list[str]:
@@ -206,6 +203,5 @@ def normalise_settings(settings: Sequence[str]) -> list[str]:
     found: dict[str, str] = {}
     for setting in settings:
         key, _, value = setting.partition("=")
-        is_list = "," in value and not has_escapes(key.strip())
-        found[key.strip()] = ",".join(split_list(value)) if is_list else value.strip()
+        found[key.strip()] = value.strip()
     return [f"{key}={value}" for key, value in found.items()]

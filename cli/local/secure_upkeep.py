@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from broker.configuration.config_file import read_text
 from cli.local import node_process
 from cli.local.data_directory import ADMIN, LocalCluster, SecureAccess, display_path, write_cluster
 from cli.local.formation import node_settings
@@ -48,7 +49,7 @@ def _moved(cluster: LocalCluster, access: SecureAccess) -> LocalCluster:
         if not old.config_file.exists():
             continue
         replaced = dict(zip(node_settings(cluster, old), node_settings(moved, new), strict=True))
-        lines = old.config_file.read_text(encoding="utf-8").splitlines()
+        lines = read_text(old.config_file).removesuffix("\n").split("\n")
         old.config_file.write_text("\n".join([*(replaced.get(line, line) for line in lines), ""]), encoding="utf-8")
     write_cluster(moved)
     return moved

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from broker.configuration.config import ConfigError, load_config
-from broker.configuration.config_file import read_config_file, read_text
+from broker.configuration.config_file import escaped, read_config_file, read_text, with_lines
 from broker.configuration.config_values import format_endpoint, is_loopback, voters
 from broker.configuration.meta_properties import read_meta_properties
 from cli.client.bootstrap import Server, servers
@@ -227,8 +227,7 @@ def _write(config_file: Path, lines: Sequence[str]) -> None:
         pairs = (line.partition("=") for line in lines)
         text = "\n".join(["# added by kraft node --join", *(f'"{k}" = {json.dumps(v)}' for k, _, v in pairs), before])
     else:
-        ended = "" if not before or before.endswith("\n") else "\n"
-        text = f"{before}{ended}# {'added' if before else 'written'} by kraft node --join\n" + "\n".join([*lines, ""])
+        text = with_lines(before, [f"# {'added' if before else 'written'} by kraft node --join", *map(escaped, lines)])
     temporary = config_file.with_name(config_file.name + ".tmp")
     temporary.write_text(text, encoding="utf-8")
     temporary.replace(config_file)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from broker.configuration.units import parse_bytes_per_s
 from cli.client.cluster_partitions import (
     PARTITIONS,
     Row,
@@ -29,7 +30,6 @@ from cli.client.http_client import CLUSTER, HttpClient
 from cli.completion import complete_topics
 from cli.partitions.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 from cli.partitions.reassignment_watch import ReassignmentWatch
-from cli.terminal.byte_rate import parse_bytes_per_s
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, count, print_rows, size

@@ -187,7 +187,6 @@ def test_a_refusal_names_the_line_of_the_file(tmp_path):
     ("name", "text", "part"),
     [
         ("server.properties", "novalue\n", "line 1: expected key=value"),
-        ("server.properties", "node.id=1\\\n", "continued line"),
         ("node.toml", "node.id = \n", "not valid TOML"),
     ],
 )
@@ -211,11 +210,9 @@ def test_files_saved_by_windows_editors_are_read(tmp_path, name, text, encoding)
     assert (4, "Köln", []) == (config.node_id, config.rack, warnings)
 
 
-def test_text_in_another_encoding_is_refused_with_its_line(tmp_path):
-    (tmp_path / "server.properties").write_bytes("node.id=4\nbroker.rack=Köln\n".encode("cp1252"))
-    assert "server.properties, line 2: not a text file in UTF-8: save it as such" in refusal(
-        file=tmp_path / "server.properties"
-    )
+def test_toml_in_another_encoding_is_refused_with_its_line(tmp_path):
+    (tmp_path / "node.toml").write_bytes('node.id=4\nbroker.rack="Köln"\n'.encode("cp1252"))
+    assert "node.toml, line 2: not a text file in UTF-8: save it as such" in refusal(file=tmp_path / "node.toml")
 
 
 def test_a_missing_file_and_a_binary_one_are_refused(tmp_path):

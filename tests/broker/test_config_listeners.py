@@ -266,7 +266,8 @@ def test_tokens_are_a_way_to_log_in_once_there_are_keys_for_them():
 def test_a_backslash_means_the_same_in_a_properties_file_as_in_kafka(tmp_path):
     file = tmp_path / "server.properties"
     file.write_text(
-        r"super.users=User:CN=Smith\\, John;User:Zo\u00eb" + "\nlog.dirs=a\\b\nhttp.ssl.authorities=server.properties\n"
+        r"super.users=User:CN=Smith\\, John;User:Zo\u00eb"
+        "\nlog.dirs=a\\\\b\nhttp.ssl.authorities=server.properties\n"
         r"http.ssl.client.auth=requested" + "\n" + r"ssl.principal.mapping.rules=RULE:^CN=(\\w+)\\\\.*$/$1/" + "\n"
     )
     config, _ = load_config(file, {}, [])

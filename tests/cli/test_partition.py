@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cli.terminal.byte_rate import parse_bytes_per_s
+from broker.configuration.units import parse_bytes_per_s
 
 
 @pytest.fixture

@@ -31,6 +31,7 @@ from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.paths import check_cluster, is_forwarded
 from api.http.routing.resources import Links
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
+from broker.configuration.restart_settings import without_settled
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.image import Broker
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
@@ -133,9 +134,9 @@ def _broker_id(request: web.Request) -> int:
 
 async def _alter(request: web.Request, broker_id: int, alteration: Alteration) -> web.Response:
     changes, validate_only = alteration
-    await context_of(request).admin(
-        AlterBrokerConfigsRequest(broker_id=broker_id, changes=changes, validate_only=validate_only)
-    )
+    context = context_of(request)
+    wanted = AlterBrokerConfigsRequest(broker_id=broker_id, changes=changes, validate_only=validate_only)
+    await context.admin(without_settled(wanted, context.node.config, context.node.image.broker_configs))
     return no_content()
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
+from broker.configuration.restart_settings import without_settled
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
@@ -62,7 +63,10 @@ async def alter_each(
         resource = (alteration.resource_type, alteration.resource_name)
         if resource in twice:
             raise RefusedError(ErrorCode.INVALID_REQUEST, "each resource must appear at most once")
-        await call.ask(_alteration(resource, changes_of(alteration), replaces=replaces, validate_only=validate_only))
+        wanted = _alteration(resource, changes_of(alteration), replaces=replaces, validate_only=validate_only)
+        if isinstance(wanted, AlterBrokerConfigsRequest):
+            wanted = without_settled(wanted, call.node.config, call.node.image.broker_configs)
+        await call.ask(wanted)
 
     results: list[Failure | None] = await call.each(named.values(), alter)
     outcomes = ((0, None) if result is None else result for result in results)

@@ -272,6 +272,8 @@ async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(clu
         ((TOPIC, ""), ("retention.ms", 0, "9"), ErrorCode.INVALID_REQUEST),
         ((TOPIC, "none"), ("retention.ms", 0, "9"), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ((BROKER, "1"), ("follower.replication.throttled.rate", 0, "1000"), ErrorCode.NONE),
+        ((BROKER, "1"), ("ssl.client.auth", 0, "none"), ErrorCode.NONE),
+        ((BROKER, "1"), ("ssl.client.auth", 0, "required"), ErrorCode.INVALID_REQUEST),
         ((BROKER, "1"), ("log.retention.ms", 0, "1000"), ErrorCode.INVALID_CONFIG),
         ((BROKER, "1"), ("node.id", 0, "7"), ErrorCode.INVALID_REQUEST),
         ((BROKER, ""), ("min.insync.replicas", 0, "2"), ErrorCode.INVALID_REQUEST),

@@ -1,0 +1,78 @@
+"""The settings that Kafka changes at run time, and a node only with a restart or for the whole cluster.
+
+A request may set them to the value in force, or delete them: tools write back what they have read, and make Kafka load
+a renewed certificate by setting its path again. The controller refuses any other value, since it would have no effect.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import structs
+
+from broker.configuration.broker_configs import describe_setting
+from broker.configuration.config_keys import KEYS
+from broker.configuration.listener_keys import is_secret, split_listener_key
+from broker.configuration.node_config import NodeConfig
+from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
+from metadata.image import Configs
+from metadata.integers import MAX_INT32
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
+
+_DEFAULTS: Final = {
+    "config.providers": "",
+    "cordoned.log.dirs": "",
+    "listener.security.protocol.map": "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
+    "listeners": None,
+    "log.flush.interval.messages": None,
+    "max.connection.creation.rate": str(MAX_INT32),
+    "max.connections.per.ip.overrides": "",
+    "min.insync.replicas": None,
+    "principal.builder.class": "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+    "sasl.enabled.mechanisms": None,
+    "sasl.jaas.config": None,
+    "ssl.cipher.suites": "",
+    "ssl.client.auth": "none",
+    "ssl.enabled.protocols": "TLSv1.2,TLSv1.3",
+    "ssl.endpoint.identification.algorithm": "https",
+    "ssl.engine.factory.class": "",
+    "ssl.key.password": None,
+    "ssl.keystore.certificate.chain": None,
+    "ssl.keystore.key": None,
+    "ssl.keystore.location": None,
+    "ssl.keystore.password": None,
+    "ssl.keystore.type": "PEM",
+    "ssl.protocol": "TLSv1.3",
+    "ssl.truststore.certificates": None,
+    "ssl.truststore.location": None,
+    "ssl.truststore.password": None,
+    "ssl.truststore.type": "PEM",
+    "unclean.leader.election.enable": None,
+}
+"""By name, the value in force if DescribeConfigs has none."""
+_OF_JAVA_STORES: Final = ("ssl.keystore.password", "ssl.truststore.password")
+"""PEM stores have no password, so any value changes nothing; it is not stored."""
+
+
+def without_settled(
+    request: AlterBrokerConfigsRequest, config: NodeConfig, broker_configs: Mapping[int, Configs]
+) -> AlterBrokerConfigsRequest:
+    """The request without those changes of such settings that ask for what this node has already."""
+
+    def is_settled(change: ConfigChange) -> bool:
+        at = split_listener_key(change.name)
+        key = change.name if at is None else at.key
+        if (dynamic := DYNAMIC_SETTINGS.get(change.name)) is not None:
+            if dynamic.is_of_one_broker or request.broker_id == CLUSTER_WIDE:
+                return False
+        elif key not in _DEFAULTS:
+            return False
+        if change.operation == "DELETE" or key in _OF_JAVA_STORES:
+            return True
+        if change.operation != "SET" or request.broker_id not in (CLUSTER_WIDE, config.node_id) or is_secret(key):
+            return False
+        value = config.stated.get(change.name) if at is not None else None
+        if value is None and (key in KEYS or dynamic is not None):
+            value = describe_setting(key, config, broker_configs).value
+        return (change.value or "").strip() == (_DEFAULTS.get(key) if value is None else value)
+
+    return structs.replace(request, changes=tuple(one for one in request.changes if not is_settled(one)))

@@ -1,0 +1,49 @@
+"""Units in the values of settings, `7d` and `1GB`, and in rates, `10MiB/s`.
+
+Units of size are powers of 1000, those with an `i` powers of 1024. A fraction needs a unit, since `1.000` is a thousand
+in many countries. The functions raise a ValueError whose text completes "expected ...".
+"""
+
+import re
+from typing import Final
+
+_NUMBER: Final = r"(?P<number>\d{1,12}(?:\.\d{1,6}(?=\s*[ac-z]))?)\s*"
+_SIZE: Final = re.compile(_NUMBER + r"(?P<unit>[kmgt]i?)?b?(?P<rate>/s)?", re.IGNORECASE)
+_POWERS: Final = {"k": 1, "m": 2, "g": 3, "t": 4}
+_DURATION: Final = re.compile(_NUMBER + r"(?P<unit>ms|s|m|h|d|w)", re.IGNORECASE)
+_UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+_PLAIN: Final = re.compile(r"[+-]?\d*")
+
+
+def without_unit(key: str, value: str) -> str:
+    """The value as a plain number: milliseconds for `*.ms`, bytes for `*.bytes`. Those of other keys are unchanged."""
+    if _PLAIN.fullmatch(value) or not key.endswith((".ms", ".bytes")):
+        return value
+    return str(_milliseconds(value) if key.endswith(".ms") else _size(value))
+
+
+def parse_bytes_per_s(text: str) -> int:
+    """Bytes a second."""
+    match = _SIZE.fullmatch(text.strip())
+    if match is None or (number := _bytes(match)) < 1:
+        raise ValueError("a rate in bytes a second, such as 50MB, 10MiB/s or 500k")
+    return number
+
+
+def _milliseconds(text: str) -> int:
+    if (match := _DURATION.fullmatch(text)) is None:
+        raise ValueError("milliseconds, or a time such as 90s, 30m, 12h or 7d")
+    return round(float(match["number"]) * _UNIT_MS[match["unit"].lower()])
+
+
+def _size(text: str) -> int:
+    match = _SIZE.fullmatch(text)
+    if match is None or match["rate"]:
+        raise ValueError("bytes, or a size such as 500MB, 1GB or 64MiB")
+    return _bytes(match)
+
+
+def _bytes(match: re.Match[str]) -> int:
+    unit = (match["unit"] or "").lower()
+    base = 1024 if unit.endswith("i") else 1000
+    return int(float(match["number"]) * base ** _POWERS.get(unit[:1], 0))
