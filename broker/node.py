@@ -139,7 +139,7 @@ class Node:
         self.failure: BaseException | None = None
 
     def _add_coordinators(self, hosts: HostContext, config: NodeConfig) -> None:
-        self.groups = GroupHost(hosts, config.groups)
+        self.groups = GroupHost(hosts, config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
         self.transactions = TransactionHost(self._host_context(), config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(hosts, self.transactions, self.groups, self.calls)

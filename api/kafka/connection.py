@@ -193,6 +193,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if (sock := self._transport.get_extra_info("socket")) is not None:
                 watch_for_dead_peer(sock)
 
+    @property
+    def port(self) -> int:
+        peer = None if self._transport is None else self._transport.get_extra_info("peername")
+        return int(peer[1]) if peer else 0
+
     def speaks_for(self, broker_id: int) -> bool:
         """Return whether the client's certificate names this broker; True if the listener demands none."""
         tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")

@@ -220,6 +220,10 @@ class Caller(Protocol):
     def address(self) -> str: ...
 
     @property
+    def port(self) -> int:
+        """The client's port, which distinguishes the connections of one address."""
+
+    @property
     def identity(self) -> Identity: ...
 
     def serve_follower(self) -> None:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from broker.access.audit import REQUESTER
+from broker.access.identity import Identity
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from metadata.access.acls import ANY_NAME, Acl, PatternType
@@ -57,9 +58,9 @@ def audited(change: Fields | None) -> Iterator[None]:
             log_change(change, outcome)
 
 
-def log_change(change: Fields, outcome: str) -> None:
-    """As `audited`, for a change that has ended."""
-    if (requester := REQUESTER.get()) is not None:
+def log_change(change: Fields, outcome: str, requester: Identity | None = None) -> None:
+    """As `audited`, for a change that has ended; by default it is of the request that is being handled."""
+    if (requester := requester or REQUESTER.get()) is not None:
         origin = {"principal": requester.principal, "host": requester.host}
         _log.info("administrative change", **origin, **change, outcome=outcome)
 

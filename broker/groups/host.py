@@ -1,17 +1,19 @@
 """The consumer groups of this broker: a `GroupShard` for each partition of `__consumer_offsets` that it leads."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from broker.access.identity import Identity
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
 from broker.errors import OutcomeUnknownError
-from broker.groups.coordinator import GroupCoordinator
-from broker.groups.offsets import GroupOffsets
+from broker.groups.coordinator import GroupCoordinator, OffsetsToCommit
+from broker.groups.offset_audit import OffsetAudit, moves_back
+from broker.groups.offsets import TopicPartition
 from broker.groups.shard import GroupShard
 from broker.replication.replica import Replica
 from metadata.delta import Delta
@@ -25,7 +27,7 @@ EXPIRING_AT_ONCE: Final = 20
 class GroupHost(CoordinatorHost[GroupShard]):
     """Used on the node's loop."""
 
-    def __init__(self, context: HostContext, settings: GroupSettings) -> None:
+    def __init__(self, context: HostContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
         topic = internal_topic(
             OFFSETS_TOPIC,
             partitions=settings.topic_partitions,
@@ -34,7 +36,9 @@ class GroupHost(CoordinatorHost[GroupShard]):
         )
         super().__init__(context, topic, GroupShard.events)
         self.settings = settings
+        self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
+        self._audit = OffsetAudit(context.shards.loop)
 
     # ---- for listeners
 
@@ -54,9 +58,38 @@ class GroupHost(CoordinatorHost[GroupShard]):
         shard = self.shard(group_id)
         return shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
 
-    def offsets_of(self, group_id: str) -> GroupOffsets:
-        """The group's committed offsets; raises as `shard`."""
-        return self.shard(group_id).core.offsets_of(group_id)
+    def must_confirm(self, shard: GroupShard) -> bool:
+        """Whether a consumer may start at offsets read from the shard only after its `confirm_leadership` (T5)."""
+        state = self._image().partition(*shard.replica.key)
+        has_followers = state is not None and len(state.replicas) > 1
+        return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())
+
+    # ---- changes from outside of a group: they answer as `ask`, and are audited
+
+    def set_offsets(
+        self, commit: OffsetsToCommit, requester: Identity | None, *, connection: Hashable | None = None
+    ) -> Any:
+        """Commit offsets without a member. `connection`: that of a client which may be a consumer."""
+        is_back = False
+
+        def question(core: GroupCoordinator, call: Call, now: Now) -> None:
+            nonlocal is_back
+            is_back = moves_back(commit, core.offsets_of(commit.group_id))
+            core.commit(call, commit, now)
+
+        answer = self.ask(commit.group_id, question)
+        self._audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))
+        return answer
+
+    def delete_offsets(self, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None) -> Any:
+        answer = self.ask(group_id, lambda core, call, _: core.delete_offsets(call, group_id, partitions))
+        self._audit.delete_offsets(answer, group_id, partitions, requester)
+        return answer
+
+    def delete_group(self, group_id: str, requester: Identity | None) -> Any:
+        answer = self.ask(group_id, lambda core, call, _: core.delete_group(call, group_id))
+        self._audit.delete_group(answer, group_id, requester)
+        return answer
 
     # ---- leadership
 
@@ -98,7 +131,10 @@ class GroupHost(CoordinatorHost[GroupShard]):
 
     async def run(self) -> None:
         """Delete expired offsets and those of deleted topics, until cancelled."""
-        await asyncio.gather(self._expire_regularly(), self._clean_after_deletions())
+        try:
+            await asyncio.gather(self._expire_regularly(), self._clean_after_deletions())
+        finally:
+            self._audit.end_period()
 
     async def _expire_regularly(self) -> None:
         while True:

@@ -9,7 +9,7 @@ Invariants: a position moves only past delivered records, or by a seek. A partit
 generation keeps its position, since no other member had it; otherwise it starts at the committed offset. Without one,
 `latest` is the end offset at the time of the subscription, however late the first poll comes. An automatic commit never
 covers the records of the last poll, unless the client deletes the instance. A partition does not start while a
-transaction may still change its committed offset (T5).
+transaction may still change its committed offset, here or at a successor of this coordinator (T5).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from broker.groups.classic.group import NO_GENERATION, NO_MEMBER
 from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import CommittedOffset, TopicPartition
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import ErrorCode
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -291,28 +291,42 @@ class ConsumerInstance:
     async def find_positions(self) -> dict[TopicPartition, ApiError]:
         """Set missing positions: to the committed offset, else as `auto.offset.reset` says.
 
-        Returns the partitions that still have none because their leader does not answer: the others can be read.
-        Those with a pending offset get none either, which is no error.
+        Returns the partitions that still have none because their leader does not answer, or because the coordinator is
+        in doubt: the others can be read. Those with a pending offset get none either, which is no error.
         """
         fresh = [one for one in self.assignment if one not in self.positions]
         if not fresh:
             return {}
-        core, generation = self._context.node.groups.shard(self.group_id).core, self._generation
-        offsets, changing = core.offsets_of(self.group_id), core.changing_partitions(self.group_id)
-        fresh = [one for one in fresh if one not in changing]
+        generation, stable = self._generation, self._stable_offsets(fresh)
         found: dict[TopicPartition, int | ApiError] = {}
-        found |= {one: self.first_positions[one] for one in fresh if one in self.first_positions}
-        found |= {one: committed_offsets.offset for one in fresh if (committed_offsets := offsets.get(one)) is not None}
-        found |= await self._find_start([one for one in fresh if one not in found])
+        found |= {one: self.first_positions[one] for one in stable if one in self.first_positions}
+        found |= {one: committed.offset for one, committed in stable.items() if committed is not None}
+        found |= await self._find_start([one for one in stable if one not in found])
+        if any(isinstance(offset, int) for offset in found.values()) and (doubt := await self._confirm_offsets()):
+            return dict.fromkeys(found, doubt)
         if self._generation != generation:
             return {}  # the partitions may have moved to other members and back meanwhile
-        own = self.assignment
-        for one, offset in found.items():
-            if one in own and not isinstance(offset, ApiError):
+        unchanged = self._stable_offsets(self.assignment & found.keys()).items() & stable.items()
+        for one, _ in unchanged:
+            if not isinstance(offset := found[one], ApiError):
                 self.positions.setdefault(one, offset)
                 self.first_positions.setdefault(one, offset)
                 self._consumed.setdefault(one, offset)
         return {one: error for one, error in found.items() if isinstance(error, ApiError)}
+
+    def _stable_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset | None]:
+        """The committed offsets of those partitions for which no commit is under way; None if there is none."""
+        self.check()
+        core = self._shard.core
+        offsets, changing = core.offsets_of(self.group_id), core.changing_partitions(self.group_id)
+        return {one: offsets.get(one) for one in partitions if one not in changing}
+
+    async def _confirm_offsets(self) -> ApiError | None:
+        """Return an error if the offsets that were read may be outdated, since another broker may coordinate (T5)."""
+        if self._context.node.groups.must_confirm(self._shard) and await self._shard.confirm_leadership():
+            message = f"this node can't confirm that it still coordinates group {self.group_id!r}: try again"
+            return ApiError(503, RETRIABLE, message)
+        return None
 
     async def _find_start(self, partitions: Collection[TopicPartition]) -> Mapping[TopicPartition, int | ApiError]:
         where = self.settings.auto_offset_reset
@@ -438,9 +452,10 @@ class ConsumerInstance:
         codes: Codes | ErrorCode = await answer if isinstance(answer, asyncio.Future) else answer
         return dict.fromkeys(offsets, codes) if isinstance(codes, ErrorCode) else codes
 
-    def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
-        try:
-            offsets = self._context.node.groups.offsets_of(self.group_id)
-        except RefusedError:
-            raise instance_not_found(self.group_id, self.instance_id) from None
-        return {one: found for one in partitions if (found := offsets.get(one)) is not None}
+    async def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+        self.check()
+        offsets = self._shard.core.offsets_of(self.group_id)
+        committed = {one: found for one in partitions if (found := offsets.get(one)) is not None}
+        if (doubt := await self._confirm_offsets()) is not None:
+            raise doubt
+        return committed

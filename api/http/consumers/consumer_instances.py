@@ -242,7 +242,7 @@ async def get_offsets(request: web.Request) -> web.StreamResponse:
 
 async def _show_committed(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
     partitions = _partitions(received) if received.body.strip() else sorted(instance.assignment)
-    found = instance.committed_offsets(partitions)
+    found = await instance.committed_offsets(partitions)
     offsets = [
         InstanceCommit(topic=topic, partition=partition, offset=committed.offset, metadata=committed.metadata)
         for (topic, partition), committed in found.items()

@@ -22,7 +22,7 @@ from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.paths import path_text
 from api.http.routing.resources import Links
-from broker.access.changes import log_change
+from broker.access.audit import REQUESTER
 from wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -141,10 +141,8 @@ async def delete_group(request: web.Request) -> web.StreamResponse:
 
 async def _delete(received: GroupRequest) -> web.Response:
     members_count = len(find_group(received).members)
-    groups = received.context.node.groups
-    answer = groups.ask(received.group_id, lambda core, call, _: core.delete_group(call, received.group_id))
+    answer = received.context.node.groups.delete_group(received.group_id, REQUESTER.get())
     code = await answer if isinstance(answer, asyncio.Future) else answer
-    log_change({"change": "delete group", "name": received.group_id}, "done" if code is ErrorCode.NONE else code.name)
     if code is not ErrorCode.NONE:
         raise coordinator_error(code, received.group_id, members_count=members_count)
     return no_content()

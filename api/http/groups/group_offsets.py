@@ -27,6 +27,7 @@ from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import check_partition
 from api.http.routing.resources import Links
 from api.http.topics.partitions import offsets_at_leader
+from broker.access.audit import REQUESTER
 from broker.groups.classic.fencing import commit_error
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
@@ -167,8 +168,7 @@ async def _commit(received: GroupRequest) -> web.Response:
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
     """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
-    groups = received.context.node.groups
-    answer = groups.ask(received.group_id, lambda core, call, now: core.commit(call, to_commit, now))
+    answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get())
     codes = await answer if isinstance(answer, asyncio.Future) else answer
     refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
     if refused is not ErrorCode.NONE:
@@ -201,9 +201,7 @@ async def _delete(received: GroupRequest) -> web.Response:
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
-    answer = groups.ask(
-        received.group_id, lambda core, call, _: core.delete_offsets(call, received.group_id, partitions)
-    )
+    answer = groups.delete_offsets(received.group_id, partitions, REQUESTER.get())
     codes = await answer if isinstance(answer, asyncio.Future) else answer
     refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
     if refused is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:

@@ -47,7 +47,10 @@ def handle(
         commit_request.offsets,
         request.retention_time_ms if has_retention else None,
     )
-    answer = node.groups.ask(request.group_id, lambda core, call, now: core.commit(call, commit, now))
+    if commit.generation_id < 0:
+        answer = node.groups.set_offsets(commit, caller.identity, connection=caller.port)
+    else:
+        answer = node.groups.ask(request.group_id, lambda core, call, now: core.commit(call, commit, now))
     return respond(answer, commit_request.response)
 
 

@@ -31,9 +31,7 @@ def handle(
         for one in topic.partitions
         if _exists(node.image, topic.name, one.partition_index)
     ]
-    answer = node.groups.ask(
-        request.group_id, lambda core, call, _: core.delete_offsets(call, request.group_id, partitions)
-    )
+    answer = node.groups.delete_offsets(request.group_id, partitions, caller.identity)
     return respond(answer, lambda codes: _response(request, codes))
 
 

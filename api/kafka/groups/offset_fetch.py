@@ -58,17 +58,11 @@ def handle(
             groups.append(OffsetFetchResponseGroup(query.group_id, error_code=refused.code))
             continue
         groups.append(_group(shard.core, node.image, version, query, stable=stable))
-        may_be_moved = node.transactions.has_topic and _has_followers(node.image, shard)
-        if stable and shard.must_confirm(may_be_moved=may_be_moved):
+        if stable and node.groups.must_confirm(shard):
             doubtful.setdefault(shard, []).append(query.group_id)
     if doubtful:
         return asyncio.ensure_future(_when_confirmed(version, queries, groups, doubtful))
     return _response(version, queries, groups)
-
-
-def _has_followers(image: Image, shard: GroupShard) -> bool:
-    state = image.partition(*shard.replica.key)
-    return state is not None and len(state.replicas) > 1
 
 
 def _only_query(request: OffsetFetchRequest) -> OffsetFetchRequestGroup:

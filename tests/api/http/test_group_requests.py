@@ -275,7 +275,7 @@ async def test_s17_nothing_is_committed_of_a_topic_that_is_gone(api):
     assert 204 == (await client("POST", "/offsets")).status
     refused = await client("POST", "/offsets", json={"offsets": [one | {"offset": 1}]})
     assert (404, 40401) == (refused.status, refused.body["error_code"])
-    assert api.cluster.running_nodes[0].groups.offsets_of("g").get(TopicPartition("t", 0)) is None
+    assert api.cluster.running_nodes[0].groups.shard("g").core.offsets_of("g").get(TopicPartition("t", 0)) is None
 
 
 async def test_a_position_starts_at_an_offset_that_was_committed_while_it_was_looked_up(api, monkeypatch):

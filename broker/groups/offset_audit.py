@@ -1,0 +1,117 @@
+"""Logs the changes that clients make to a group from outside: its offsets set or deleted, or the group deleted.
+
+Commits of members and of transactions are a consumer's work, and are not logged. Over Kafka's protocol an
+administrator's commit looks like that of a consumer which assigns its partitions itself and commits all the time. So
+one connection gets `LINES_MAX` lines for a group in `PERIOD_S`, and as many for commits that move an offset back. The
+last of the others is logged when the period ends, with their number.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Hashable
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, NamedTuple
+
+from broker.access.changes import LISTED_MAX, Fields, log_change
+from broker.access.identity import Identity
+from broker.groups.coordinator import Codes, OffsetsToCommit
+from broker.groups.offsets import GroupOffsets, TopicPartition
+from wire.errors import ErrorCode
+
+LINES_MAX: Final = 10
+PERIOD_S: Final = 3600.0
+SERIES_MAX: Final = 10_000
+"""Commits of further connections and groups are all logged."""
+
+Outcome = Codes | ErrorCode
+Answer = Outcome | asyncio.Future[Outcome]
+
+
+class _Commit(NamedTuple):
+    commit: OffsetsToCommit
+    requester: Identity | None
+    outcome: str
+
+
+@dataclass(slots=True)
+class _Series:
+    count: int = 0
+    last: _Commit | None = None
+
+
+class OffsetAudit:
+    """Each method logs a change when the coordinator's `answer` is there. `requester` None: the node itself."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._series: dict[Hashable, _Series] = {}
+
+    def commit(
+        self, answer: Answer, commit: OffsetsToCommit, requester: Identity | None, *, series: Hashable | None
+    ) -> None:
+        """`series` is the same for commits that share their lines; None: every commit is logged."""
+
+        def ended(outcome: str) -> None:
+            found = None if series is None else self._series_of((series, commit.group_id, requester, outcome))
+            if found is not None:
+                found.count += 1
+                found.last = _Commit(commit, requester, outcome)
+            if found is None or found.count <= LINES_MAX:
+                log_change(_set_offsets(commit), outcome, requester)
+
+        _when_answered(answer, ended)
+
+    def delete_offsets(
+        self, answer: Answer, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None
+    ) -> None:
+        names = [_name(one) for one in islice(partitions, LISTED_MAX)]
+        change: Fields = {"change": "delete offsets", "name": group_id, "count": len(partitions), "partitions": names}
+        _when_answered(answer, lambda outcome: log_change(change, outcome, requester))
+
+    def delete_group(self, answer: Answer, group_id: str, requester: Identity | None) -> None:
+        change: Fields = {"change": "delete group", "name": group_id}
+        _when_answered(answer, lambda outcome: log_change(change, outcome, requester))
+
+    def end_period(self) -> None:
+        """Log the last commit of each series that had more than its lines."""
+        for series in self._series.values():
+            if series.last is not None and series.count > LINES_MAX:
+                commit, requester, outcome = series.last
+                log_change(_set_offsets(commit) | {"repeated": series.count - LINES_MAX}, outcome, requester)
+        self._series.clear()
+
+    def _series_of(self, key: Hashable) -> _Series | None:
+        if not self._series:
+            self._loop.call_later(PERIOD_S, self.end_period)
+        if key not in self._series and len(self._series) < SERIES_MAX:
+            self._series[key] = _Series()
+        return self._series.get(key)
+
+
+def moves_back(commit: OffsetsToCommit, committed: GroupOffsets) -> bool:
+    """Whether it sets an offset below the committed one."""
+    return any(
+        (old := committed.get(one)) is not None and new.offset < old.offset for one, new in commit.offsets.items()
+    )
+
+
+def _set_offsets(commit: OffsetsToCommit) -> Fields:
+    offsets = {_name(one): new.offset for one, new in islice(commit.offsets.items(), LISTED_MAX)}
+    return {"change": "set offsets", "name": commit.group_id, "count": len(commit.offsets), "offsets": offsets}
+
+
+def _name(partition: TopicPartition) -> str:
+    return f"{partition.topic}-{partition.partition}"
+
+
+def _when_answered(answer: Answer, on_outcome: Callable[[str], None]) -> None:
+    if isinstance(answer, asyncio.Future):  # if the client leaves, the write goes on
+        answer.add_done_callback(lambda done: on_outcome("unknown" if done.cancelled() else _outcome(done.result())))
+    else:
+        on_outcome(_outcome(answer))
+
+
+def _outcome(answer: Outcome) -> str:
+    """`done` if it holds for any partition, else the error's name."""
+    codes = [answer] if isinstance(answer, ErrorCode) else list(answer.values())
+    return "done" if not codes or ErrorCode.NONE in codes else codes[0].name
