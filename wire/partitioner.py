@@ -23,7 +23,7 @@ def murmur2(data: bytes) -> int:
     length = len(data)
     value = _SEED ^ (length & _MASK)
     whole = length & ~3
-    for word in struct.unpack_from(f"<{whole >> 2}I", data):
+    for (word,) in struct.iter_unpack("<I", data[:whole]):
         mixed = (word * _MULTIPLIER) & _MASK
         mixed = ((mixed ^ (mixed >> 24)) * _MULTIPLIER) & _MASK
         value = ((value * _MULTIPLIER) & _MASK) ^ mixed

@@ -37,7 +37,7 @@ from api.http.writes.records_v2 import (
     STORED,
     binary_content,
     binary_decoder,
-    fields_of,
+    fields_in_steps,
     json_content,
     json_decoder,
     named_partitions,
@@ -132,7 +132,7 @@ async def post_records(request: web.Request) -> web.StreamResponse:
         redirect_to_leader(context, request, topic, partition)
     form = content_type(request)
     body = await read_body(request, context.settings)
-    records, named = _records(produce, form, body)
+    records, named = await _records(produce, form, body)
     if partition is not None:
         for wanted in named:
             named_partition(partition, wanted)
@@ -141,21 +141,21 @@ async def post_records(request: web.Request) -> web.StreamResponse:
     return await offsets_reply(produce, written)
 
 
-def _records(produce: Produce, form: str, body: bytes) -> tuple[list[RecordFields], Sequence[int | None]]:
+async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[RecordFields], Sequence[int | None]]:
     """Decode a v2 body; returns the records, and the explicit partition of each."""
     now = now_ms()
     if form in (JSON, JSON_V2, PLAIN_V2, PLAIN_V1):
-        in_json = json_guard.decode(json_decoder, body, stored=STORED).records
+        in_json = (await json_guard.decode_records(json_decoder, body, stored=STORED)).records
         check_count(produce, len(in_json), "records")
-        return fields_of(in_json, json_content, now), named_partitions(in_json)
+        return await fields_in_steps(in_json, json_content, now), named_partitions(in_json)
     if form == BINARY_V2:
-        in_base64 = json_guard.decode(binary_decoder, body).records
+        in_base64 = (await json_guard.decode_records(binary_decoder, body)).records
         check_count(produce, len(in_base64), "records")
-        return fields_of(in_base64, binary_content, now), named_partitions(in_base64)
+        return await fields_in_steps(in_base64, binary_content, now), named_partitions(in_base64)
     if form == MSGPACK:
-        packed = json_guard.decode_msgpack(packed_decoder, body).records
+        packed = (await json_guard.decode_msgpack(packed_decoder, body)).records
         check_count(produce, len(packed), "records")
-        return fields_of(packed, packed_content, now), [record.named_partition for record in packed]
+        return await fields_in_steps(packed, packed_content, now), [record.named_partition for record in packed]
     raise media_type_error(form, JSON_V2, BINARY_V2, JSON, MSGPACK)
 
 

@@ -22,6 +22,7 @@ from api.http.atomic.leader_calls import (
 )
 from api.http.atomic.leaders import wait_until_stable
 from api.http.atomic.offsets import CommitConsumed, commit_consumed
+from api.http.atomic.plan import has_long_keys
 from api.http.atomic.receipts import successes_of
 from api.http.atomic.retries import Retries
 from api.http.atomic.transactional_ids import TransactionalIds
@@ -36,6 +37,7 @@ from api.http.writes.producing import produce_route
 from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
+from broker.steps import in_thread_if
 from broker.transactions.transaction import TransactionPartition
 from metadata.access.acls import ResourceType
 from wire.errors import RefusedError
@@ -63,7 +65,7 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     check_cluster(context, request)
     query = query_of(request, AtomicQuery)
     body = await read_body(request, context.settings)
-    batch = parse_batch(body, entries_max=context.settings.batch_entries_max)
+    batch = await parse_batch(body, entries_max=context.settings.batch_entries_max)
     _check_rights(batch)
     deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
     retries = Retries(lambda: context.is_draining or request.transport is None or request.transport.is_closing())
@@ -73,7 +75,7 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
             receipt = await write.run(body_bytes=len(body), transaction_timeout_ms=query.transaction_timeout)
     except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
         raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
-    successes = successes_of(context, batch, receipt)
+    successes = await in_thread_if(has_long_keys(batch.entries), partial(successes_of, context, batch, receipt))
     is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
     is_repeat = write.outcome is not Outcome.WRITTEN
     return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))

@@ -92,9 +92,9 @@ class AtomicBatchResponse(Answer):
 _decoder: Final = msgspec.json.Decoder(AtomicBatch)
 
 
-def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
+async def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
     """Decode a request, and refuse what is wrong with it in any cluster."""
-    batch = json_guard.decode(_decoder, body, stored=STORED)
+    batch = await json_guard.decode_records(_decoder, body, stored=STORED)
     if not batch.atomic:
         raise bad_request(
             'this route writes all entries or none: send "atomic":true; for an outcome of each entry use'

@@ -5,6 +5,7 @@ Invariant: what a leader would refuse for its content is refused here, before an
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from api.batch_checks import check_if_long
@@ -14,8 +15,10 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import Context, now_ms
 from api.http.routing.paths import WAIT_S, check_partition
 from api.http.writes.appending import build_batches
+from api.http.writes.producing import LOOP_KEY_BYTES_MAX
 from api.http.writes.records_v3 import fields_of
 from broker.groups.offsets import TopicPartition
+from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition
 from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
@@ -68,11 +71,15 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
         unkeyed = context.partition_choice.next_partition(context.node.image, topic)
         plan.partitionings.append(Partitioning(len(topic.partitions), unkeyed))
     records = fields_of(entries, plan.time_ms)
-    shares = entries_by_partition(entries, records, plan.partitionings)
+    pace = Pace()
+    shares = await in_thread_if(
+        has_long_keys(entries), partial(entries_by_partition, entries, records, plan.partitionings)
+    )
     if len(shares) > PARTITIONS_MAX:
         message = f"the entries are for {len(shares)} partitions, at most {PARTITIONS_MAX} are allowed: send fewer"
         raise ApiError(422, BATCH, message)
     for (name, partition), indexes in shares.items():
+        await pace.pause_if_due()
         topic = topics[name]
         check_partition(topic, partition)
         try:
@@ -85,6 +92,11 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
         request_bytes().change_body(2 * len(batches))  # with the copy that goes to the leader
         plan.batches[TransactionPartition(name, partition, topic.topic_id)] = batches
     return plan
+
+
+def has_long_keys(entries: Sequence[AtomicEntry]) -> bool:
+    """Return whether `entries_by_partition` takes too long for the event loop."""
+    return sum(len(entry.key.data or b"") for entry in entries if entry.key) > LOOP_KEY_BYTES_MAX
 
 
 def entries_by_partition(
@@ -107,7 +119,7 @@ def entries_by_partition(
 async def _build(context: Context, topic: Topic, records: list[RecordFields], body_bytes: int) -> bytearray:
     config = LogConfig.from_topic_configs({**context.node.topic_defaults, **topic.configs})
     try:
-        batches = build_batches(context, topic, records, records_bytes_max=body_bytes)
+        batches = await build_batches(context, topic, records, records_bytes_max=body_bytes)
         checked = await check_if_long(batches, config, now_ms=now_ms())
         _, fault = checked or check_append(batches, config, now_ms=now_ms())
     except RefusedError as refused:

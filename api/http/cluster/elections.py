@@ -60,7 +60,7 @@ class ElectionOutcomes(Answer):
 async def post_elect_leaders(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
-    wanted = parse_json_body(request, Election, await read_body(request, context.settings) or b"{}")
+    wanted = await parse_json_body(request, Election, await read_body(request, context.settings) or b"{}")
     _check(wanted)
     if wanted.partitions is None:
         return await _elect_all_preferred(context)

@@ -109,7 +109,7 @@ async def post_instance(request: web.Request) -> web.StreamResponse:
 
 
 async def _create(received: GroupRequest) -> web.Response:
-    settings = instance_settings(received.body)
+    settings = await instance_settings(received.body)
     request = received.request
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
     path = f"{request.rel_url.raw_path.rstrip('/')}/instances/{quote(made.instance_id, safe='')}"
@@ -131,7 +131,7 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
 
 
 async def _subscribe(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    wanted = parse_json_body(received.request, NewSubscription, received.body)
+    wanted = await parse_json_body(received.request, NewSubscription, received.body)
     if wanted.topic_pattern is not None:
         raise bad_request('topic_pattern is not supported: name the topics, as in {"topics":["orders"]}')
     if not wanted.topics:
@@ -170,7 +170,7 @@ async def post_assignments(request: web.Request) -> web.StreamResponse:
 
 
 async def _assign(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    partitions = _partitions(received)
+    partitions = await _partitions(received)
     await instance.record_end_offsets(partitions)
     instance.assign(partitions)
     return no_content()
@@ -191,7 +191,7 @@ async def post_positions(request: web.Request) -> web.StreamResponse:
 
 
 async def _seek(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    wanted = parse_json_body(received.request, InstanceOffsets, received.body).offsets
+    wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
     instance.seek({_find_partition(received.context, one.topic, one.partition): one.offset for one in wanted})
     return no_content()
 
@@ -201,7 +201,7 @@ async def post_beginning(request: web.Request) -> web.StreamResponse:
 
 
 async def _seek_to_beginning(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    await instance.seek_to(_partitions(received), "earliest")
+    await instance.seek_to(await _partitions(received), "earliest")
     return no_content()
 
 
@@ -210,7 +210,7 @@ async def post_end(request: web.Request) -> web.StreamResponse:
 
 
 async def _seek_to_end(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    await instance.seek_to(_partitions(received), "latest")
+    await instance.seek_to(await _partitions(received), "latest")
     return no_content()
 
 
@@ -225,7 +225,7 @@ async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Res
         return no_content()
     offsets = {}
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
-    for one in parse_json_body(received.request, InstanceOffsets, received.body).offsets:
+    for one in (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets:
         metadata = one.metadata or ""
         if len(metadata.encode()) > metadata_bytes_max:
             raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
@@ -241,7 +241,7 @@ async def get_offsets(request: web.Request) -> web.StreamResponse:
 
 
 async def _show_committed(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    partitions = _partitions(received) if received.body.strip() else sorted(instance.assignment)
+    partitions = await _partitions(received) if received.body.strip() else sorted(instance.assignment)
     found = await instance.committed_offsets(partitions)
     offsets = [
         InstanceCommit(topic=topic, partition=partition, offset=committed.offset, metadata=committed.metadata)
@@ -250,8 +250,8 @@ async def _show_committed(received: GroupRequest, instance: ConsumerInstance) ->
     return json_reply(InstanceCommits(offsets=offsets))
 
 
-def _partitions(received: GroupRequest) -> list[TopicPartition]:
-    wanted = parse_json_body(received.request, InstancePartitions, received.body).partitions
+async def _partitions(received: GroupRequest) -> list[TopicPartition]:
+    wanted = (await parse_json_body(received.request, InstancePartitions, received.body)).partitions
     return list(dict.fromkeys(_find_partition(received.context, one.topic, one.partition) for one in wanted))
 
 

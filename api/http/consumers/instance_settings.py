@@ -61,9 +61,9 @@ class InstanceSettings(Struct, frozen=True):
 _decoder: Final = msgspec.json.Decoder(NewInstance)
 
 
-def instance_settings(body: bytes) -> InstanceSettings:
+async def instance_settings(body: bytes) -> InstanceSettings:
     try:
-        wanted = json_guard.decode(_decoder, body or b"{}")
+        wanted = await json_guard.decode(_decoder, body or b"{}")
     except ApiError as error:
         raise consumer_config_error(error.message) from None
     name = wanted.name

@@ -150,7 +150,7 @@ async def post_commit(request: web.Request) -> web.StreamResponse:
 
 
 async def _commit(received: GroupRequest) -> web.Response:
-    wanted = parse_json_body(received.request, GroupOffsetCommit, received.body).offsets
+    wanted = (await parse_json_body(received.request, GroupOffsetCommit, received.body)).offsets
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     offsets: dict[TopicPartition, CommittedOffset] = {}
     for one in wanted:
@@ -196,7 +196,7 @@ async def post_delete(request: web.Request) -> web.StreamResponse:
 
 
 async def _delete(received: GroupRequest) -> web.Response:
-    wanted = parse_json_body(received.request, GroupOffsetDeletion, received.body).partitions
+    wanted = (await parse_json_body(received.request, GroupOffsetDeletion, received.body)).partitions
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     groups, group = received.context.node.groups, find_group(received)
@@ -216,7 +216,7 @@ async def post_reset(request: web.Request) -> web.StreamResponse:
 
 
 async def _reset(received: GroupRequest) -> web.Response:
-    wanted = parse_json_body(received.request, GroupOffsetReset, received.body)
+    wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
     targets = _targets(received, wanted)
     group = received.context.node.groups.shard(received.group_id).core.existing_group(received.group_id)

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import REQUEST_TIMEOUT, UNSUPPORTED_MEDIA_TYPE, ApiError, bad_request, too_large_error
 from api.http.protocol.in_flight import request_bytes
+from broker.steps import Pace
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Iterator
 
     from aiohttp import web
 
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 
 _GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
 INFLATE_SLICE_BYTES: Final = 256 * 1024
+DEFLATED_SLICE_BYTES: Final = 16 * 1024
+"""zlib copies the input that it has not used at each call."""
 SMALLER: Final = "send smaller batches, or have http.body.max.bytes raised"
 
 
@@ -34,27 +37,21 @@ class Inflater:
         self._stream = zlib.decompressobj(_GZIP_OR_ZLIB)
         self._started = False
 
-    def inflate(self, data: bytes, *, limit_bytes: int) -> bytes:
-        """Inflate `data`; raises 413 as soon as the result exceeds `limit_bytes`."""
-        pieces: list[bytes] = []
-        left = limit_bytes
-        while data:
+    def inflate(self, data: bytes) -> Iterator[bytes]:
+        """Yield `data` inflated, in slices of limited size, which may be empty."""
+        for start in range(0, len(data), DEFLATED_SLICE_BYTES):
             self._started = True
-            try:
-                piece = self._stream.decompress(data, min(left + 1, INFLATE_SLICE_BYTES))
-            except zlib.error as error:
-                raise bad_request(f"the body is not valid gzip: {error}") from None
-            left -= len(piece)
-            if left < 0:
-                raise too_large_error("the inflated body", limit_bytes=limit_bytes, fix=SMALLER)
-            pieces.append(piece)
-            if self._stream.eof:
-                data = self._stream.unused_data
-                if data:
+            rest, has_more = data[start : start + DEFLATED_SLICE_BYTES], False
+            while rest or has_more:
+                if self._stream.eof:
                     self._stream = zlib.decompressobj(_GZIP_OR_ZLIB)
-            else:
-                data = self._stream.unconsumed_tail
-        return b"".join(pieces)
+                try:
+                    piece = self._stream.decompress(rest, INFLATE_SLICE_BYTES)
+                except zlib.error as error:
+                    raise bad_request(f"the body is not valid gzip: {error}") from None
+                rest = self._stream.unused_data if self._stream.eof else self._stream.unconsumed_tail
+                has_more = len(piece) == INFLATE_SLICE_BYTES and not self._stream.eof
+                yield piece
 
     def finish(self) -> None:
         if self._started and not self._stream.eof:
@@ -100,10 +97,22 @@ async def read_body(request: web.Request, settings: HttpSettings, *, extra_bytes
         raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
     if inflater is None:
         return body
-    inflated = inflater.inflate(body, limit_bytes=limit_bytes)
+    return await _inflate(inflater, body, limit_bytes, held)
+
+
+async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: RequestBytes) -> bytes:
+    pieces: list[bytes] = []
+    length, pace = 0, Pace()
+    for piece in inflater.inflate(body):
+        length += len(piece)
+        if length > limit_bytes:
+            raise too_large_error("the inflated body", limit_bytes=limit_bytes, fix=SMALLER)
+        if piece:
+            held.reserve_body(len(piece))
+            pieces.append(piece)
+        await pace.pause_if_due()
     inflater.finish()
-    held.reserve_body(len(inflated))
-    return inflated
+    return b"".join(pieces)
 
 
 async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -> bytes:
@@ -122,7 +131,7 @@ async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -
 async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIterator[bytes]:
     """Yield a chunked body as it arrives, inflated, in pieces of limited size; the caller limits what it keeps."""
     inflater = _inflater(request)
-    content = request.content
+    content, pace = request.content, Pace()
     while True:
         try:
             async with asyncio.timeout(settings.stream_idle_s):
@@ -131,6 +140,9 @@ async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIter
             raise _timeout_error(settings.stream_idle_s) from None
         if not piece:
             break
-        yield piece if inflater is None else inflater.inflate(piece, limit_bytes=settings.body_bytes_max)
+        for inflated in (piece,) if inflater is None else inflater.inflate(piece):
+            if inflated:
+                yield inflated
+            await pace.pause_if_due()
     if inflater is not None:
         inflater.finish()

@@ -2,20 +2,25 @@
 
 Turns every error of a decoder (depth, digits, broken UTF-8, wrong types) into a 400 that names the field. Also refuses
 numbers with more than 1,000 digits, which most readers cannot parse, and repeated fields, of which a decoder silently
-keeps the last. Ignores a byte-order mark at the start (RFC 8259, 8.1).
+keeps the last. Ignores a byte-order mark at the start (RFC 8259, 8.1). Long lists are refused before they
+are decoded (`list_limits`), and other requests have their turn between the passes over a large body.
 
 Invariant: accepted JSON is valid UTF-8. `msgspec.Raw` checks only the syntax, and its text is later returned inside
 other JSON documents.
 """
 
 import re
-from collections.abc import Collection
-from typing import Final, Generic, Protocol, TypeVar
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import Final, Protocol, TypeVar
 
 import msgspec
 
-from api.http.protocol.errors import NEEDS_REGISTRY, bad_request
+from api.http.protocol import list_limits
+from api.http.protocol.errors import NEEDS_REGISTRY, ApiError, bad_request
+from api.http.protocol.json_outline import without_strings
 from api.http.protocol.repeated_fields import encodes_as_given, repeated_field
+from broker.steps import Pace
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -24,14 +29,17 @@ DIGITS_MAX: Final = 1000
 SAID_BACK_MAX: Final = 200
 """The longest quote, in characters, of a refused name or value."""
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
+LINES_BYTES: Final = 256 * 1024
+"""NDJSON is decoded in pieces of this size, since each document, which may have one byte, becomes an object."""
 _SAMPLED: Final = 50
 _DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _SAMPLED_DIGITS: Final = b"0" * (DIGITS_MAX // _SAMPLED)
-_MANY_DIGITS: Final = re.compile(rb"[0-9]{%d}" % (DIGITS_MAX + 1))
+_MANY_DIGITS: Final = b"0" * (DIGITS_MAX + 1)
 _SCHEMA_TYPES: Final = frozenset({"AVRO", "JSONSCHEMA", "PROTOBUF"})
 _SCHEMA_FIELDS: Final = frozenset({"subject", "subject_name_strategy", "schema_id", "schema_version", "schema"})
 """What Confluent's API has for a key or value that is encoded by its schema."""
-_STRING: Final = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
+_raw: Final = msgspec.json.Decoder(msgspec.Raw)
+_TRAILING: Final = re.compile(r"trailing characters \(byte (?P<byte>\d+)\)")
 _AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]*)`$")
 _EXPECTED: Final = re.compile(r"^Expected `(?P<wanted>[^`]*)`, got `(?P<found>[^`]*)`$")
 _MISSING: Final = re.compile(r"^Object missing required field `(?P<field>[^`]*)`$")
@@ -45,71 +53,155 @@ class Decoder(Protocol[T_co]):
     def decode(self, body: bytes, /) -> T_co: ...
 
 
-def decode(decoder: Decoder[T], body: bytes, *, stored: Collection[str] = ()) -> T:
-    """Decode the body, or raise the ApiError (400) that names the mistake and its place.
+async def decode(decoder: Decoder[T], body: bytes) -> T:
+    """Decode a body without records, or raise the ApiError (400) that names the mistake and its place."""
+    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
+    await list_limits.check_values(body, pace)
+    value = await _decode(decoder, body, pace)
+    await check_no_repeats(value, body, stored=())
+    return value
+
+
+async def decode_records(decoder: Decoder[T], body: bytes, *, stored: Collection[str] = ()) -> T:
+    """As `decode`, for a body with records.
 
     `stored`: fields whose JSON text is stored unchanged; repeated names are allowed inside them.
     """
-    value = decode_unchecked(decoder, body)
-    check_no_repeats(value, body, stored=stored)
+    value = await decode_unchecked(decoder, body)
+    await check_no_repeats(value, body, stored=stored)
     return value
 
 
-def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
-    """The first half of `decode`; the caller must go on with `check_no_repeats`."""
-    return _decode(decoder, body.removeprefix(BYTE_ORDER_MARK))
+async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
+    """The first half of `decode_records`; the caller must go on with `check_no_repeats`."""
+    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
+    await list_limits.check_json_records(body, pace)
+    return await _decode(decoder, body, pace)
 
 
-def check_no_repeats(value: object, body: bytes, *, stored: Collection[str], quotes_min: int | None = None) -> None:
+async def check_no_repeats(
+    value: object, body: bytes, *, stored: Collection[str], quotes_min: int | None = None
+) -> None:
     """Refuse a repeated field. `quotes_min`: how many quotes any body has that decodes to `value`, if that is known."""
-    if quotes_min is not None and b"\\" not in body and body.count(b'"') == quotes_min:
-        return
-    body = body.removeprefix(BYTE_ORDER_MARK)
-    if not encodes_as_given(value, body) and (repeated := repeated_field(body, stored)) is not None:
-        raise bad_request(f"{_shorten(repeated)} is given twice: leave one out")
+    pace = Pace()
+    if quotes_min is None or b"\\" in body or body.count(b'"') != quotes_min:
+        body = body.removeprefix(BYTE_ORDER_MARK)
+        await pace.pause_if_due()
+        if not encodes_as_given(value, body) and (repeated := await repeated_field(body, stored)) is not None:
+            raise bad_request(f"{_shorten(repeated)} is given twice: leave one out")
+    await pace.pause_if_due()
 
 
-def _decode(decoder: Decoder[T], body: bytes) -> T:
+async def _decode(decoder: Decoder[T], body: bytes, pace: Pace) -> T:
+    await _check_text(body, pace)
     try:
-        if not body.isascii():
-            body.decode()
         value = decoder.decode(body)
-        # More than 1,000 digits show in at least 20 samples in a row, and a sample is cheap enough for every body.
-        sample = body[::_SAMPLED].translate(_DIGITS_AS_ZEROS)
-        if _SAMPLED_DIGITS in sample and _MANY_DIGITS.search(_STRING.sub(b'""', body)):
-            raise _too_many_digits()
-    except msgspec.ValidationError as error:
-        raise bad_request(explain(str(error))) from None
-    except UnicodeDecodeError as error:
-        raise bad_request(f"the body is not valid UTF-8 at byte {error.start}: send JSON in UTF-8") from None
-    except RecursionError:
-        raise bad_request("the body is nested too deeply: use fewer levels of objects and arrays") from None
-    except (msgspec.DecodeError, ValueError) as error:
-        raise bad_request(f"the body is not valid JSON: {_syntax(str(error))}") from None
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise _decoding_error(error) from None
+    await _check_digits(body, pace)
     return value
 
 
-def decode_lines(decoder: msgspec.json.Decoder[T], body: bytes) -> list[T]:
-    """Decode many documents (NDJSON) that are stored unchanged, as `decode` does."""
-    return _decode(_LinesDecoder(decoder), body.removeprefix(BYTE_ORDER_MARK))
+async def _check_text(body: bytes, pace: Pace) -> None:
+    if not body.isascii():
+        try:
+            body.decode()
+        except UnicodeDecodeError as error:
+            raise bad_request(f"the body is not valid UTF-8 at byte {error.start}: send JSON in UTF-8") from None
+        await pace.pause_if_due()
 
 
-class _LinesDecoder(Generic[T]):
-    """Decodes many documents through the interface for one."""
+async def _check_digits(body: bytes, pace: Pace) -> None:
+    # More than 1,000 digits show in at least 20 samples in a row, and a sample is cheap enough for every body.
+    if _SAMPLED_DIGITS in body[::_SAMPLED].translate(_DIGITS_AS_ZEROS):
+        text = b""
+        for piece in without_strings(body):
+            await pace.pause_if_due()
+            text = text[-DIGITS_MAX:] + piece.translate(_DIGITS_AS_ZEROS)
+            if _MANY_DIGITS in text:
+                raise _decoding_error(_too_many_digits())
+    await pace.pause_if_due()
 
-    def __init__(self, decoder: msgspec.json.Decoder[T]) -> None:
-        self.decode = decoder.decode_lines
+
+def _decoding_error(error: Exception) -> ApiError:
+    if isinstance(error, msgspec.ValidationError):
+        return bad_request(explain(str(error)))
+    if isinstance(error, RecursionError):
+        return too_deep_error()
+    return bad_request(f"the body is not valid JSON: {_syntax(str(error))}")
 
 
-def decode_msgpack(decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
+def too_deep_error() -> ApiError:
+    return bad_request("the body is nested too deeply: use fewer levels of objects and arrays")
+
+
+async def decode_lines(body: bytes, *, count_max: int) -> list[msgspec.Raw]:
+    """Decode many documents (NDJSON) that are stored unchanged, as `decode` does; stops soon after `count_max`."""
+    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
+    await _check_text(body, pace)
+    documents: list[msgspec.Raw] = []
     try:
-        return decoder.decode(body)
+        for some in _documents(body):
+            documents += some
+            if len(documents) > count_max:
+                return documents
+            await pace.pause_if_due()
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise _decoding_error(error) from None
+    await _check_digits(body, pace)
+    return documents
+
+
+def _documents(body: bytes) -> Iterator[list[msgspec.Raw]]:
+    """Yield the documents: many lines at once while each line has whole ones, then one by one."""
+    text, start = memoryview(body), 0
+    with suppress(msgspec.DecodeError):
+        while start + LINES_BYTES < len(body) and (end := body.rfind(b"\n", start, start + LINES_BYTES) + 1):
+            yield _raw.decode_lines(text[start:end])
+            start = end
+    try:
+        while start + LINES_BYTES < len(body) and (end := start + _first_document_bytes(text[start:])) < len(body):
+            yield _raw.decode_lines(text[start:end])
+            start = end
+        yield _raw.decode_lines(text[start:])
+    except msgspec.DecodeError:
+        _raw.decode_lines(body)  # the same error, with its position in the whole body
+        raise
+
+
+def _first_document_bytes(text: memoryview) -> int:
+    """Return the length of the first document with the white space around it; only the decoder's error has it."""
+    try:
+        _raw.decode(text)
+    except msgspec.DecodeError as error:
+        if (more := _TRAILING.search(str(error))) is not None:
+            return int(more["byte"]) - 1
+    return len(text)
+
+
+def is_one_document(body: bytes) -> bool:
+    """Return whether the body is valid JSON."""
+    try:
+        _raw.decode(body)
+    except (msgspec.DecodeError, RecursionError):
+        return False
+    return True
+
+
+async def decode_msgpack(decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
+    """Decode records in MessagePack."""
+    pace = Pace()
+    await list_limits.check_packed_records(body, pace)
+    try:
+        value = decoder.decode(body)
     except msgspec.ValidationError as error:
         raise bad_request(explain(str(error))) from None
     except RecursionError:
         raise bad_request("the body is nested too deeply: use fewer levels of maps and arrays") from None
     except (msgspec.DecodeError, ValueError) as error:  # UnicodeDecodeError is a ValueError
         raise bad_request(f"the body is not valid MessagePack: {error}") from None
+    await pace.pause_if_due()
+    return value
 
 
 def _too_many_digits() -> ValueError:

@@ -1,16 +1,19 @@
 """Find fields that occur twice in a JSON document: decoders silently keep the last one.
 
 A quick check costs a fraction of the decoding. The search that names the field costs many times as much, so it runs
-only on bodies that fail the quick check.
+only on bodies that fail the quick check, and in steps.
 """
 
-import json
 from collections.abc import Collection
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
+from api.http.protocol.json_outline import marks
+from broker.steps import Pace
+
 _encode: Final = msgspec.json.Encoder().encode
+_decode_name: Final = msgspec.json.Decoder(str).decode
 _QUOTE: Final = b'"'
 _ESCAPED_QUOTE: Final = rb"\u0022"
 """The other way to write a quote inside a string; encoded as \\" again."""
@@ -31,38 +34,51 @@ def encodes_as_given(value: Any, body: bytes) -> bool:
     return lost == 0
 
 
-class _RepeatedField(NamedTuple):
-    path: str
+class _Level:
+    """An object or array that has begun."""
+
+    __slots__ = ("index", "name", "names")
+
+    def __init__(self) -> None:
+        self.names: set[str] = set()
+        self.name: str | None = None
+        """The current field; None in an array."""
+        self.index = 0
 
 
-def repeated_field(body: bytes, stored: Collection[str]) -> str | None:
-    """Return the path of a repeated field, such as `entries[3].value`; None if there is none.
+async def repeated_field(body: bytes, stored: Collection[str]) -> str | None:
+    """Return the path of a repeated field of valid JSON, such as `entries[3].value`; None if there is none.
 
     Does not look inside the fields that `stored` names.
     """
-
-    def look(pairs: list[tuple[str, Any]]) -> _RepeatedField | None:
-        names = set()
-        for name, value in pairs:
-            if name in names:
-                return _RepeatedField(name)
-            names.add(name)
-            if name not in stored and (inside := _find_inside(value)) is not None:
-                return _RepeatedField(f"{name}{'' if inside.path.startswith('[') else '.'}{inside.path}")
-        return None
-
-    try:
-        found = _find_inside(json.loads(body, object_pairs_hook=look, parse_int=float, strict=False))
-    except (ValueError, RecursionError):
-        return None  # text that is stored unchanged may be valid only for its own decoder
-    return None if found is None else found.path
-
-
-def _find_inside(value: Any) -> _RepeatedField | None:
-    if isinstance(value, _RepeatedField):
-        return value
-    if isinstance(value, list):
-        for index, each in enumerate(value):
-            if (inside := _find_inside(each)) is not None:
-                return _RepeatedField(f"[{index}]{'' if inside.path.startswith('[') else '.'}{inside.path}")
+    levels: list[_Level] = []
+    opening = closing = stored_depth = 0  # the last two quotes; how deep inside a stored field
+    pace = Pace()
+    for positions in marks(body):
+        for position in positions:
+            mark = body[position : position + 1]
+            if mark == _QUOTE:
+                opening, closing = closing, position
+            elif mark in b"{[":
+                if stored_depth or (levels and levels[-1].name in stored):
+                    stored_depth += 1
+                else:
+                    levels.append(_Level())
+            elif stored_depth:
+                stored_depth -= mark in b"}]"
+            elif mark == b",":
+                levels[-1].index += 1
+            elif mark == b":":
+                level = levels[-1]
+                level.name = name = _decode_name(body[opening : closing + 1])
+                if name in level.names:
+                    return _path(levels)
+                level.names.add(name)
+            else:
+                levels.pop()
+        await pace.pause_if_due()
     return None
+
+
+def _path(levels: list[_Level]) -> str:
+    return "".join(f"[{one.index}]" if one.name is None else f".{one.name}" for one in levels).removeprefix(".")

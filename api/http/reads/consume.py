@@ -106,7 +106,7 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
     topic = await find_topic(context, request)
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     query = query_of(request, ConsumeQuery)
-    wanted = parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")
+    wanted = await parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")
     positions = _positions(topic, wanted, only, context, query.isolation)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)

@@ -31,14 +31,14 @@ def query_of(request: web.Request, kind: type[Q]) -> Q:
 
 async def json_body_of(request: web.Request, kind: type[T]) -> T:
     """Read and parse the JSON body; `kind` is the one that the route declares."""
-    return parse_json_body(request, kind, await read_body(request, context_of(request).settings))
+    return await parse_json_body(request, kind, await read_body(request, context_of(request).settings))
 
 
-def parse_json_body(request: web.Request, kind: type[T], body: bytes) -> T:
+async def parse_json_body(request: web.Request, kind: type[T], body: bytes) -> T:
     """Parse the JSON body, which has been read already; `kind` is the one that the route declares."""
     assert kind is _declaration(request).body
     decoder: json_guard.Decoder[T] = _DECODERS.get(kind) or _DECODERS.setdefault(kind, msgspec.json.Decoder(kind))
-    return json_guard.decode(decoder, body)
+    return await json_guard.decode(decoder, body)
 
 
 def _declaration(request: web.Request) -> Route:

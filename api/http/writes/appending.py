@@ -9,6 +9,7 @@ log detects duplicates (S13).
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
 import msgspec
@@ -20,12 +21,13 @@ from api.http.routing.context import now_ms
 from api.http.routing.leading import Target, WriteKind, at_leader, while_it_leads
 from api.http.writes.clock_skew import correct_after_clock_change
 from api.http.writes.idempotence import PRODUCER_SEQ
+from broker.steps import Pace, in_thread_if
 from metadata.topic_configs import in_force
 from wire.compression import DEFAULT_LEVELS
 from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from api.http.routing.context import Context
     from api.http.routing.forwarding import ForwardedAnswer
@@ -38,6 +40,10 @@ ACKS: Final = {"all": -1, "-1": -1, "0": 0, "1": 1}
 ASK_NEXT_LEADER_S: Final = 0.25
 RECORD_OVERHEAD_BYTES: Final = 40
 """The most that a record without headers adds to its key and value: seven varints and an attribute byte, rounded up."""
+
+LOOP_BYTES_MAX: Final = 2 * 1024 * 1024
+LOOP_PACKED_BYTES_MAX: Final = 64 * 1024
+"""Larger batches are built in a thread: plain ones, and compressed ones."""
 
 _COMPRESSION: Final = {
     "gzip": Compression.GZIP,
@@ -95,44 +101,53 @@ def record_bytes(record: RecordFields) -> int:
     return size
 
 
-def split_for_batches(records: Sequence[RecordFields], limit_bytes: int) -> list[Sequence[RecordFields]]:
-    """Split the records into runs that fit into one batch each; a single record may still be too large."""
-    runs: list[Sequence[RecordFields]] = []
+def split_for_batches(
+    records: Sequence[RecordFields], limit_bytes: int
+) -> Iterator[tuple[Sequence[RecordFields], int]]:
+    """Yield runs that fit into one batch each, with their sizes; a single record may still be too large."""
     start, size = 0, HEADER_BYTES
     for index, record in enumerate(records):
         added = record_bytes(record)
         if size + added > limit_bytes and index > start:
-            runs.append(records[start:index])
+            yield records[start:index], size
             start, size = index, HEADER_BYTES
         size += added
-    runs.append(records[start:])
-    return runs
+    yield records[start:], size
 
 
-def build_batches(
+async def build_batches(
     context: Context, topic: Topic, records: Sequence[RecordFields], *, records_bytes_max: int
 ) -> bytearray:
     """Build one or more batches; `records_bytes_max` is at least the size of all keys and values."""
     limit_bytes = message_bytes_max(context, topic)
     packing = _packing(context, topic)
     bound = records_bytes_max + HEADER_BYTES + RECORD_OVERHEAD_BYTES * len(records)
-    if bound <= limit_bytes:
+    if bound <= limit_bytes and not _is_long(bound, packing):
         return build_batch(records, **packing)
-    batches = bytearray()
-    for run in split_for_batches(records, limit_bytes):
-        batch = build_batch(run, **packing)
+    batches, pace = bytearray(), Pace()
+    runs = [(records, sum(map(record_bytes, records)))] if bound <= limit_bytes else None
+    for run, size_bytes in runs or split_for_batches(records, limit_bytes):
+        await pace.pause_if_due()
+        batch = await in_thread_if(_is_long(size_bytes, packing), partial(build_batch, run, **packing))
         if len(batch) > limit_bytes:
             raise _record_too_large_error(batch, limit_bytes)
         batches += batch
+    await pace.pause_if_due()
     return batches
 
 
-def build_idempotent_batch(
-    context: Context, topic: Topic, records: Sequence[RecordFields], producer: ProducerStamp
+def _is_long(size_bytes: int, packing: _Packing) -> bool:
+    """Return whether building a batch of this size would block the event loop."""
+    return size_bytes > (LOOP_BYTES_MAX if packing["compression"] is Compression.NONE else LOOP_PACKED_BYTES_MAX)
+
+
+async def build_idempotent_batch(
+    context: Context, topic: Topic, records: Sequence[RecordFields], producer: ProducerStamp, *, records_bytes_max: int
 ) -> bytearray:
     """Build the one batch that carries the producer's id, epoch and sequence."""
-    limit_bytes = message_bytes_max(context, topic)
-    batch = build_batch(records, **_packing(context, topic), **producer._asdict())
+    limit_bytes, packing = message_bytes_max(context, topic), _packing(context, topic)
+    is_long = _is_long(records_bytes_max + RECORD_OVERHEAD_BYTES * len(records), packing)
+    batch = await in_thread_if(is_long, partial(build_batch, records, **packing, **producer._asdict()))
     if len(batch) <= limit_bytes:
         return batch
     if len(records) == 1:

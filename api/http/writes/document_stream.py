@@ -2,7 +2,7 @@
 
 The scanner reads every byte once, so the cost of a large document that arrives in small pieces grows with its length.
 It ignores a byte-order mark at the start. Refuses anything but objects, which white space may separate, and documents
-above the size limit.
+that are too large or too deep.
 """
 
 from __future__ import annotations
@@ -11,7 +11,12 @@ import re
 from typing import Final
 
 from api.http.protocol.errors import ApiError, bad_request, too_large_error
-from api.http.protocol.json_guard import BYTE_ORDER_MARK
+from api.http.protocol.json_guard import BYTE_ORDER_MARK, too_deep_error
+from broker.steps import Pace
+
+STEP_BYTES: Final = 8 * 1024
+DEPTH_MAX: Final = 100_000
+"""Far more than the decoder accepts; the end of a deeper document is not looked for."""
 
 _OUTSIDE: Final = re.compile(rb'["{}\[\]]')
 _INSIDE: Final = re.compile(rb'["\\]')
@@ -61,6 +66,22 @@ class DocumentStream:
         if start:
             del self._buffer[:start]
             self._scanned -= start
+        return documents
+
+    async def feed_in_steps(self, piece: bytes, *, count_max: int | None = None) -> list[bytes]:
+        """As `feed`, for a large piece; leaves out its rest once there are more than `count_max` documents."""
+        documents: list[bytes] = []
+        pace = Pace()
+        for start in range(0, len(piece), STEP_BYTES):
+            try:
+                documents += self.feed(piece[start : start + STEP_BYTES])
+            except ApiError:
+                if not documents:
+                    raise
+                break  # the next call raises it again
+            if count_max is not None and len(documents) > count_max:
+                break
+            await pace.pause_if_due()
         return documents
 
     def _check_size(self, size_bytes: int) -> None:
@@ -118,6 +139,8 @@ class DocumentStream:
                 self._in_string = True
             elif byte in _OPEN:
                 self._depth += 1
+                if self._depth > DEPTH_MAX:
+                    raise too_deep_error()
             else:
                 self._depth -= 1
                 if self._depth == 0:

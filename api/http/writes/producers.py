@@ -36,7 +36,7 @@ class ProducerData(Answer, tag_field="kind", tag="KraftProducer"):
 async def post_producers(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
-    known = parse_json_body(request, KnownProducer, await read_body(request, context.settings) or b"{}")
+    known = await parse_json_body(request, KnownProducer, await read_body(request, context.settings) or b"{}")
     if (known.producer_id is None) != (known.producer_epoch is None):
         raise bad_request("producer_id and producer_epoch belong together: give both to raise the epoch, or neither")
     producer_ids, timeout_s = context.node.producer_ids, context.settings.admin_timeout_s

@@ -6,6 +6,7 @@ the request (S14). Refuses an expected offset for several partitions, and a prod
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Annotated, Final, Literal, NamedTuple
 
 from aiohttp import web
@@ -25,13 +26,21 @@ from api.http.writes.appending import (
     build_batches,
     build_idempotent_batch,
 )
-from api.http.writes.idempotence import ProducerStamp, one_named_partition, producer_stamp
+from api.http.writes.idempotence import one_named_partition, producer_stamp
+from broker.steps import Pace, gather, in_thread_if
 from metadata.image import Broker, Topic
 from metadata.topic_names import check_not_internal
+from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
 
 TIMEOUT_MS_MAX: Final = 120_000
 """Kafka's delivery.timeout.ms."""
+
+
+RECORDS_AT_ONCE: Final = 2_000
+"""What one step converts."""
+LOOP_KEY_BYTES_MAX: Final = 256 * 1024
+"""More bytes of keys are hashed in a thread."""
 
 
 class ProduceQuery(Query):
@@ -95,7 +104,7 @@ def check_count(produce: Produce, count: int, what: str) -> None:
         raise ApiError(422, BATCH, f"{what} is empty: send at least one record")
     limit = produce.context.settings.batch_records_max
     if count > limit:
-        raise ApiError(422, BATCH, f"{what} has {count} records, at most {limit} are allowed: send smaller batches")
+        raise ApiError(422, BATCH, f"{what} has too many records, at most {limit} are allowed: send smaller batches")
 
 
 async def write(
@@ -108,10 +117,12 @@ async def write(
     """Append all records. `named`: the partition that each names; `body_bytes`: the size of the request's body."""
     context, topic = produce.context, produce.topic
     if produce.options.producer is not None:
-        return await _write_idempotent(produce, records, one_named_partition(named), produce.options.producer)
+        return await _write_idempotent(produce, records, one_named_partition(named), body_bytes)
     if named.count(None) == len(named) and are_unkeyed(records):
         partition = context.partition_choice.next_partition(context.node.image, topic)
         return await _write_one(produce, partition, records, body_bytes)
+    if body_bytes > LOOP_KEY_BYTES_MAX:
+        named = await _with_partitions_of_keys(records, named, len(topic.partitions))
     assigned = context.partition_choice.assign(context.node.image, topic, records, named)
     first = assigned[0]
     if assigned.count(first) == len(assigned) and first < len(topic.partitions):
@@ -123,12 +134,27 @@ async def write(
     return await _write_many(produce, assigned, records, body_bytes)
 
 
+async def _with_partitions_of_keys(
+    records: Sequence[RecordFields], named: Sequence[int | None], partitions_count: int
+) -> list[int | None]:
+    """Return `named` with a partition for each record that has a key, without blocking the event loop."""
+    keys = {index: key for index, record in enumerate(records) if (key := record[0]) and named[index] is None}
+    is_long = sum(map(len, keys.values())) > LOOP_KEY_BYTES_MAX
+    await asyncio.sleep(0)
+    by_key = await in_thread_if(is_long, partial(partitions_for_keys, list(keys.values()), partitions_count))
+    found = list(named)
+    for index, partition in zip(keys, by_key, strict=True):
+        found[index] = partition
+    await asyncio.sleep(0)
+    return found
+
+
 async def _write_one(produce: Produce, partition: int, records: Sequence[RecordFields], body_bytes: int) -> WriteResult:
     count = len(records)
     partitions = [partition] * count
     all_or_none = count == 1 or produce.options.expected_offset is not None
     try:
-        batches = build_batches(produce.context, produce.topic, records, records_bytes_max=body_bytes)
+        batches = await build_batches(produce.context, produce.topic, records, records_bytes_max=body_bytes)
     except ApiError:  # a record fits into no batch
         if all_or_none:
             raise
@@ -142,14 +168,16 @@ async def _write_one(produce: Produce, partition: int, records: Sequence[RecordF
 
 
 async def _write_idempotent(
-    produce: Produce, records: Sequence[RecordFields], partition: int, producer: ProducerStamp
+    produce: Produce, records: Sequence[RecordFields], partition: int, body_bytes: int
 ) -> WriteResult:
     """Append the records as one batch, so all or none."""
     context, topic = produce.context, produce.topic
     check_partition(topic, partition)
     if produce.wants_redirect:
         redirect_to_leader(context, produce.request, topic, partition)
-    batch = build_idempotent_batch(context, topic, records, producer)
+    producer = produce.options.producer
+    assert producer is not None
+    batch = await build_idempotent_batch(context, topic, records, producer, records_bytes_max=body_bytes)
     return await _append_all(produce, partition, batch, len(records))
 
 
@@ -169,7 +197,7 @@ async def _write_many(
     errors: dict[int, ApiError] = {}
     groups = indexes_by_partition(assigned)
     written = WriteResult(assigned, [-1] * len(records), [-1] * len(records), errors, {})
-    await asyncio.gather(*(_write_group(produce, group, records, body_bytes, written) for group in groups.values()))
+    await gather(_write_group(produce, group, records, body_bytes, written) for group in groups.values())
     return written
 
 
@@ -186,14 +214,14 @@ async def _write_group(
         if partition >= len(topic.partitions):
             raise partition_not_found(topic.name, partition, len(topic.partitions))
         try:
-            batches = build_batches(context, topic, [records[i] for i in group], records_bytes_max=body_bytes)
+            batches = await build_batches(context, topic, [records[i] for i in group], records_bytes_max=body_bytes)
         except ApiError:
-            group, batches = _without_too_large(produce, group, records, written.errors)
+            group, batches = await _without_too_large(produce, group, records, written.errors)
         while group:
             try:
                 appended = await append_batches(context, topic, partition, batches, produce.options)
             except ApiError as error:
-                group, batches = _without_invalid(produce, group, records, written.errors, error)
+                group, batches = await _without_invalid(produce, group, records, written.errors, error)
             else:
                 _store_result(written, group, appended)
                 return
@@ -201,22 +229,24 @@ async def _write_group(
         written.errors.update(dict.fromkeys(group, error.with_outcome(Outcome.NOT_WRITTEN)))
 
 
-def _without_too_large(
+async def _without_too_large(
     produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError]
 ) -> tuple[list[int], bytearray]:
     """Drop the records that fit into no batch."""
     kept: list[int] = []
+    pace = Pace()
     for index in group:
+        await pace.pause_if_due()
         try:
-            build_batches(produce.context, produce.topic, [records[index]], records_bytes_max=2**62)
+            await build_batches(produce.context, produce.topic, [records[index]], records_bytes_max=2**62)
         except ApiError as error:
             errors[index] = error.with_outcome(Outcome.NOT_WRITTEN)
         else:
             kept.append(index)
-    return kept, _batches_of(produce, kept, records)
+    return kept, await _batches_of(produce, kept, records)
 
 
-def _without_invalid(
+async def _without_invalid(
     produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError], refused: ApiError
 ) -> tuple[list[int], bytearray]:
     """Drop the records that the leader refused individually; raises `refused` if there are none."""
@@ -226,14 +256,14 @@ def _without_invalid(
     for position, error in invalid.items():
         errors[group[position]] = error.with_outcome(Outcome.NOT_WRITTEN)
     kept = [index for position, index in enumerate(group) if position not in invalid]
-    return kept, _batches_of(produce, kept, records)
+    return kept, await _batches_of(produce, kept, records)
 
 
-def _batches_of(produce: Produce, indexes: list[int], records: Sequence[RecordFields]) -> bytearray:
+async def _batches_of(produce: Produce, indexes: list[int], records: Sequence[RecordFields]) -> bytearray:
     if not indexes:
         return bytearray()
     wanted = [records[index] for index in indexes]
-    return build_batches(produce.context, produce.topic, wanted, records_bytes_max=2**62)
+    return await build_batches(produce.context, produce.topic, wanted, records_bytes_max=2**62)
 
 
 def _store_result(written: WriteResult, group: list[int], appended: AppendResult) -> None:

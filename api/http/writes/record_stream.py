@@ -8,6 +8,7 @@ counts as bytes in flight. The stream ends when the client's login or right to w
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,12 +20,14 @@ from api.http.protocol import json_guard
 from api.http.protocol.bodies import stream_body
 from api.http.protocol.errors import ApiError, Outcome, bad_request
 from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX, too_many_records_error
 from api.http.protocol.replies import JSON
 from api.http.routing.context import now_ms
 from api.http.writes.document_stream import DocumentStream
 from api.http.writes.one_record import named_partition, write_one
-from api.http.writes.producing import Produce, write
+from api.http.writes.producing import RECORDS_AT_ONCE, Produce, write
 from api.http.writes.records_v3 import STORED, fields_of, receipt_of, record_decoder
+from broker.steps import Pace, convert_in_runs, runs
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -32,14 +35,21 @@ if TYPE_CHECKING:
     from api.http.writes.records_v3 import RecordV3
 
 _encode = msgspec.json.Encoder().encode
+_encode_lines = msgspec.json.Encoder().encode_lines
 
 
-def split_documents(body: bytes) -> list[bytes]:
-    """Split a whole body into documents; returns none if it is not a sequence of JSON objects."""
+async def split_documents(body: bytes, *, count_max: int) -> list[bytes]:
+    """Split a whole body into documents; returns none if it is not a sequence of JSON objects.
+
+    Stops soon after `count_max` of them.
+    """
+    if json_guard.is_one_document(body):
+        return [body]
     documents = DocumentStream(document_bytes_max=len(body))
     try:
-        found = documents.feed(body)
-        documents.finish()
+        found = await documents.feed_in_steps(body, count_max=count_max)
+        if len(found) <= count_max:
+            documents.finish()
     except ApiError:
         return []
     return found
@@ -50,18 +60,23 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
     outcomes: list[Any] = [None] * len(documents)
     good: list[tuple[int, RecordV3]] = []
     named: list[int | None] = []
+    items_count, pace = len(documents), Pace()
     for index, document in enumerate(documents):
+        await pace.pause_if_due()
         try:
-            record = json_guard.decode(record_decoder, document, stored=STORED)
+            record = await json_guard.decode_records(record_decoder, document, stored=STORED)
             wanted = named_partition(partition, record.named_partition)
         except ApiError as error:
             outcomes[index] = error.with_outcome(Outcome.NOT_WRITTEN).body()
             continue
+        items_count += len(record.headers or ())
+        if items_count > RECORDS_AND_HEADERS_MAX:
+            raise too_many_records_error()
         good.append((index, record))
         named.append(wanted)
     if good:
         await _write_good(produce, good, named, sum(map(len, documents)), outcomes)
-    return b"".join(_encode(outcome) + b"\n" for outcome in outcomes)
+    return b"".join(await pace.collect(map(_encode_lines, runs(outcomes, RECORDS_AT_ONCE))))
 
 
 async def _write_good(
@@ -71,7 +86,8 @@ async def _write_good(
     body_bytes: int,
     outcomes: list[Any],
 ) -> None:
-    records = fields_of([record for _, record in good], now_ms())
+    convert = partial(fields_of, now_ms=now_ms())
+    records = await convert_in_runs(convert, [record for _, record in good], count=RECORDS_AT_ONCE)
     try:
         written = await write(produce, records, named, body_bytes=body_bytes)
     except ApiError as error:
@@ -79,7 +95,10 @@ async def _write_good(
         for index, _ in good:
             outcomes[index] = failed
         return
+    pace = Pace()
     for position, ((index, record), fields) in enumerate(zip(good, records, strict=True)):
+        if pace.is_due:
+            await pace.pause_if_due()
         refused = written.errors.get(position)
         outcomes[index] = receipt_of(produce, written, position, record, fields) if refused is None else refused.body()
 
@@ -91,16 +110,16 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
     pieces = stream_body(request, settings)
     first = await _first_documents(documents, pieces, held.set_body)
     if len(first) == 1 and await _ends_with(request, first, documents, pieces, settings.first_receipt_wait_s):
-        record = json_guard.decode(record_decoder, first[0], stored=STORED)
+        record = await json_guard.decode_records(record_decoder, first[0], stored=STORED)
         return await write_one(produce, partition, record, body_bytes=len(first[0]))
     answer = web.StreamResponse(headers={"Content-Type": JSON})
     await answer.prepare(request)
     found, rights = first, client_rights()
     try:
         while True:
-            if found:
+            for some in runs(found, settings.batch_entries_max):
                 rights.recheck()
-                receipts = await receipts_of(produce, partition, found)
+                receipts = await receipts_of(produce, partition, some)
                 async with asyncio.timeout(settings.response_deadline_s):
                     await answer.write(receipts)
             with produce.context.interruptions.interruptible(rights):
@@ -109,7 +128,7 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
             if piece is None:
                 documents.finish()
                 break
-            found = documents.feed(piece)
+            found = await documents.feed_in_steps(piece)
             held.set_body(documents.pending_bytes)
     except ApiError as error:  # after a broken document, the start of the next one is unknown
         await answer.write(_encode(error.with_outcome(Outcome.NOT_WRITTEN).body()) + b"\n")
@@ -121,7 +140,7 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
 
 async def _first_documents(documents: DocumentStream, pieces: AsyncIterator[bytes], set_body: Any) -> list[bytes]:
     async for piece in pieces:
-        found = documents.feed(piece)
+        found = await documents.feed_in_steps(piece)
         set_body(documents.pending_bytes + sum(map(len, found)))
         if found:
             return found
@@ -140,9 +159,11 @@ async def _ends_with(
         return False
     try:
         async for piece in pieces:
-            first += documents.feed(piece)
+            first += await documents.feed_in_steps(piece)
+            if len(first) > 1:
+                return False
         documents.finish()
     except ApiError as error:  # the first document is still valid, and the error is reported after it
         documents.fail(error)
         return False
-    return len(first) == 1
+    return True

@@ -5,6 +5,7 @@ each.
 """
 
 from collections.abc import Awaitable, Callable
+from itertools import islice
 from typing import Final
 
 from aiohttp import web
@@ -13,7 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 from api.batch_checks import BatchSample, check_readable
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import ApiError, bad_request, from_refusal
+from api.http.protocol.errors import BATCH, ApiError, bad_request, from_refusal
 from api.http.protocol.fields import PartitionField
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH, content_type, media_type_error
 from api.http.protocol.node_headers import SENT_MS
@@ -34,11 +35,14 @@ from api.http.writes.idempotence import PRODUCER_SEQ, not_as_stream
 from api.http.writes.one_record import named_partition, write_fields, write_one
 from api.http.writes.producing import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.record_stream import post_stream, receipts_of, split_documents
-from api.http.writes.records_v2 import fields_of, json_content, line_decoder, packed_content, packed_decoder
+from api.http.writes.records_v2 import fields_in_steps, json_content, packed_content, packed_decoder
 from api.http.writes.records_v3 import STORED, record_decoder
 from api.http.writes.v2_answers import offsets_reply
+from broker.steps import collect
 from wire.errors import RefusedError
 from wire.record_batch import RecordBatch, RecordFields, iterate_batches
+
+BATCHES_MAX: Final = 2_000
 
 
 class PartitionProduceQuery(ProduceQuery):
@@ -119,13 +123,14 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
     if not body:
         raise bad_request("the body is empty: send a JSON document")
     try:
-        record = json_guard.decode(record_decoder, body, stored=STORED)
+        record = await json_guard.decode_records(record_decoder, body, stored=STORED)
     except ApiError as error:
-        documents = split_documents(body)
+        documents = await split_documents(body, count_max=context.settings.batch_records_max)
         if len(documents) < 2:
             raise error from None
         if is_idempotent:
             raise not_as_stream() from None
+        check_count(produce, len(documents), "the body")
         return body_reply(await receipts_of(produce, partition, documents))
     return await write_one(produce, partition, record, body_bytes=len(body))
 
@@ -139,8 +144,9 @@ async def _post_octets(produce: Produce, partition: int | None, key: bytes | Non
 async def _post_lines(produce: Produce, partition: int | None) -> web.Response:
     """Write every line of NDJSON as a value, stored as its JSON text."""
     body = await read_body(produce.request, produce.context.settings)
-    contents = [json_content(value) for value in json_guard.decode_lines(line_decoder, body)]
-    check_count(produce, len(contents), "the body")
+    lines = await json_guard.decode_lines(body, count_max=produce.context.settings.batch_records_max)
+    check_count(produce, len(lines), "the body")
+    contents = [json_content(line) for line in lines]
     _check_no_arrays(contents)
     now = now_ms()
     records: list[RecordFields] = [(None, content, (), now) for content in contents]
@@ -160,9 +166,9 @@ def _check_no_arrays(contents: list[bytes | None]) -> None:
 
 async def _post_packed(produce: Produce, partition: int | None) -> web.Response:
     body = await read_body(produce.request, produce.context.settings)
-    packed = json_guard.decode_msgpack(packed_decoder, body).records
+    packed = (await json_guard.decode_msgpack(packed_decoder, body)).records
     check_count(produce, len(packed), "records")
-    records = fields_of(packed, packed_content, now_ms())
+    records = await fields_in_steps(packed, packed_content, now_ms())
     named = [named_partition(partition, record.named_partition) for record in packed]
     written = await write(produce, records, named, body_bytes=len(body))
     return await offsets_reply(produce, written)
@@ -172,6 +178,15 @@ def _is_due(request: web.Request, batches: list[RecordBatch]) -> bool:
     """Return whether to decode the batches before the append. The node that forwards batches has checked them."""
     sample: BatchSample = getattr(request.protocol, "batch_sample")  # noqa: B009 - the listener's own connection
     return any(sample.is_due(batch.buffer) for batch in batches)
+
+
+async def _batches_in(produce: Produce, body: bytearray) -> list[RecordBatch]:
+    """Return the batches; refuses more than one append takes quickly. Another node may build one for each record."""
+    limit = produce.context.settings.batch_records_max if is_forwarded(produce.request) else BATCHES_MAX
+    batches = await collect(islice(iterate_batches(body), limit + 1))
+    if len(batches) > limit:
+        raise ApiError(422, BATCH, f"the body has more than {limit} record batches: send fewer, with more records each")
+    return batches
 
 
 async def _post_batches(produce: Produce, partition: int | None) -> web.Response:
@@ -187,7 +202,7 @@ async def _post_batches(produce: Produce, partition: int | None) -> web.Response
         raise bad_request(
             f"{PRODUCER_SEQ} does not go with record batches: these carry their producer's ids themselves"
         )
-    batches = list(iterate_batches(body))
+    batches = await _batches_in(produce, body)
     if len(batches) > 1 and any(batch.producer_id >= 0 for batch in batches):
         raise bad_request(f"a batch with a producer_id is sent by itself: the body has {len(batches)} batches")
     sent_ms = produce.request.headers.get(SENT_MS, "")

@@ -37,9 +37,9 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
     topic = await find_topic(context, request)
     produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
     body = await read_body(request, context.settings)
-    batch = json_guard.decode_unchecked(batch_decoder, body)
+    batch = await json_guard.decode_unchecked(batch_decoder, body)
     entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())  # more are refused below
-    json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
+    await json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
     _check_count(produce, len(batch.entries))
     _check_ids(entries.ids)
     written = await write(produce, entries.records, entries.named_partitions, body_bytes=len(body))

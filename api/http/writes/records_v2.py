@@ -13,7 +13,9 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
-from api.http.writes.records_v3 import ProduceRequestHeader, header_fields
+from api.http.writes.producing import RECORDS_AT_ONCE
+from api.http.writes.records_v3 import Headers, header_fields
+from broker.steps import convert_in_runs
 from wire.record_batch import RecordFields
 
 STORED: Final = frozenset({"key", "value"})
@@ -23,7 +25,7 @@ _NULL: Final = b"null"
 
 class _Record(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     partition: PartitionField | UnsetType | None = UNSET
-    headers: list[ProduceRequestHeader] | UnsetType | None = UNSET
+    headers: Headers | UnsetType | None = UNSET
     timestamp: TimestampField | dt.datetime | UnsetType | None = UNSET
 
 
@@ -92,7 +94,6 @@ class OffsetsV2(Struct, gc=False, forbid_unknown_fields=True):
 json_decoder: Final = msgspec.json.Decoder(JsonRecords)
 binary_decoder: Final = msgspec.json.Decoder(BinaryRecords)
 packed_decoder: Final = msgspec.msgpack.Decoder(PackedRecords)
-line_decoder: Final = msgspec.json.Decoder(Raw)
 
 
 def json_content(raw: Raw | UnsetType) -> bytes | None:
@@ -120,10 +121,16 @@ def named_partitions(records: Sequence[JsonRecord | BinaryRecord | PackedRecord]
     return [None if (named := record.partition) is UNSET else named for record in records]
 
 
-def fields_of(
+async def fields_in_steps(
     records: Sequence[JsonRecord | BinaryRecord | PackedRecord], content: Callable[[Any], bytes | None], now_ms: int
 ) -> list[RecordFields]:
     """Convert records to the fields of a record batch: key, value, headers and timestamp."""
+    return await convert_in_runs(lambda some: _fields_of(some, content, now_ms), records, count=RECORDS_AT_ONCE)
+
+
+def _fields_of(
+    records: Sequence[JsonRecord | BinaryRecord | PackedRecord], content: Callable[[Any], bytes | None], now_ms: int
+) -> list[RecordFields]:
     return [
         (
             None if record.key is UNSET else content(record.key),

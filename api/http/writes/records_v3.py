@@ -17,6 +17,7 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.fields import PartitionField, TimestampField, date_time, timestamp_ms
+from api.http.protocol.list_limits import HEADERS_MAX
 from api.http.writes.producing import Produce, WriteResult
 from wire.record_batch import RecordFields
 
@@ -36,6 +37,9 @@ class ProduceRequestHeader(Struct, gc=False, forbid_unknown_fields=True, omit_de
 
     name: str
     value: bytes | UnsetType | None = UNSET
+
+
+Headers: TypeAlias = Annotated[list[ProduceRequestHeader], Meta(max_length=HEADERS_MAX)]
 
 
 class ProduceResponseData(Struct, gc=False, frozen=True, forbid_unknown_fields=True):
@@ -93,7 +97,7 @@ Data: TypeAlias = BinaryData | StringData | JsonData
 
 class RecordV3(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
     partition_id: PartitionField | UnsetType | None = UNSET
-    headers: list[ProduceRequestHeader] | UnsetType | None = UNSET
+    headers: Headers | UnsetType | None = UNSET
     key: Data | UnsetType | None = UNSET
     value: Data | UnsetType | None = UNSET
     timestamp: TimestampField | dt.datetime | UnsetType | None = UNSET
@@ -130,7 +134,7 @@ class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
 
     partition_id: PartitionField | None = None
     """Without it the key chooses the partition, as in Kafka's clients."""
-    headers: list[ProduceRequestHeader] | None = None
+    headers: Headers | None = None
     key: ProduceRequestData | None = None
     value: ProduceRequestData | None = None
     timestamp: TimestampField | dt.datetime | None = None

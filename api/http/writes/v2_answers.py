@@ -12,6 +12,7 @@ from msgspec import UNSET
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.writes.json_rows import join_rows, json_column
 from api.http.writes.records_v2 import OffsetsV2, OffsetV2
+from broker.steps import Pace
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -29,7 +30,9 @@ async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:
     offsets = [
         OffsetV2(partition, offset) for partition, offset in zip(written.partitions, written.offsets, strict=True)
     ]
+    pace = Pace()
     for index, error in errors.items():
+        await pace.pause_if_due()
         offsets[index] = _failure(written.partitions[index], error)
     answer = OffsetsV2(offsets, duplicate=written.is_duplicate or UNSET)
     return json_reply(answer, headers=written.headers(produce.context))

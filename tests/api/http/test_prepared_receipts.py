@@ -63,12 +63,12 @@ def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_dup
 
 
 @pytest.mark.parametrize("name", FIELDS)
-def test_the_count_of_quotes_is_exact_so_that_a_repeated_field_shows(name):
+async def test_the_count_of_quotes_is_exact_so_that_a_repeated_field_shows(name):
     for value in FIELDS[name]:
         body = encode({"entries": [{"id": "1"}, {name: value, "id": "2"}]})
         repeated = body.replace(encode(name), b"%b:null,%b" % (encode(name), encode(name)), 1)
-        batch = json_guard.decode_unchecked(records_v3.batch_decoder, repeated)
+        batch = await json_guard.decode_unchecked(records_v3.batch_decoder, repeated)
         quotes_min = BatchEntries(batch.entries, NOW_MS).quotes_min
         assert body.count(b'"') == quotes_min
         with pytest.raises(ApiError, match="given twice"):
-            json_guard.check_no_repeats(batch, repeated, stored=records_v3.STORED, quotes_min=quotes_min)
+            await json_guard.check_no_repeats(batch, repeated, stored=records_v3.STORED, quotes_min=quotes_min)

@@ -1,5 +1,6 @@
 """A field that is given twice is refused wherever it stands; what is stored as JSON text is the user's own."""
 
+import asyncio
 import json
 
 import msgspec
@@ -12,6 +13,7 @@ from api.http.consumers import consumer_instances
 from api.http.groups import group_offsets
 from api.http.protocol import json_guard
 from api.http.protocol.errors import ApiError
+from api.http.protocol.json_outline import PIECE_BYTES
 from api.http.protocol.repeated_fields import encodes_as_given, repeated_field
 from api.http.reads import consume
 from api.http.writes import records_v2, records_v3
@@ -87,7 +89,7 @@ def test_the_quick_look_at_records_is_exact(case):
     except msgspec.DecodeError:
         return  # a field is missing
     assert is_repeated is not encodes_as_given(value, body), text
-    assert is_repeated is (repeated_field(body, stored) is not None), text
+    assert is_repeated is (asyncio.run(repeated_field(body, stored)) is not None), text
 
 
 @pytest.mark.parametrize(
@@ -141,12 +143,12 @@ async def test_a_byte_order_mark_before_a_body_is_ignored(api, path, kind, body)
     assert answer.status in (200, 201, 207), answer
 
 
-def test_a_number_of_many_digits_is_found_wherever_it_begins():
+async def test_a_number_of_many_digits_is_found_wherever_it_begins():
     decoder = msgspec.json.Decoder(msgspec.Raw)
-    for before in (0, 1, 49, 50, 51, 500):
+    for before in (0, 1, 49, 50, 51, 500, PIECE_BYTES - 500):
         with pytest.raises(ApiError, match="more than 1000 digits"):
-            json_guard.decode(decoder, b'["%b",%b]' % (b"x" * before, b"7" * 1001))
-    assert json_guard.decode(decoder, b"7" * 1000)
+            await json_guard.decode(decoder, b'["%b",%b]' % (b"x" * before, b"7" * 1001))
+    assert await json_guard.decode(decoder, b"7" * 1000)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,99 @@
+"""Refuse a body whose lists are too long, before it is decoded: a decoder would build all their items in one go.
+
+The limits are far above those of single lists, which the routes check afterwards with a better message.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from itertools import count
+from typing import Final
+
+import msgspec
+from msgspec import Raw, Struct
+
+from api.http.protocol.errors import BATCH, ApiError, bad_request
+from api.http.protocol.json_outline import without_strings
+from broker.steps import Pace
+
+VALUES_MAX: Final = 200_000
+"""Of a body without records: twenty for each of 10,000 partitions, offsets or ACLs."""
+RECORDS_AND_HEADERS_MAX: Final = 200_000
+HEADERS_MAX: Final = 10_000
+"""Of one record."""
+_PACKED_LISTS: Final = frozenset({*range(0x80, 0xA0), *range(0xDC, 0xE0)})
+"""The first bytes of MessagePack's maps and arrays."""
+
+_items: Final[ContextVar["count[int]"]] = ContextVar("items")
+
+
+class _Item(Struct, gc=False):
+    """Any object of a body with records: it counts itself, and has only the fields that lead to lists.
+
+    The decoder skips the others, among them the JSON that records hold, without building anything.
+    """
+
+    entries: "list[_Item] | None" = None
+    records: "list[_Item] | None" = None
+    headers: "list[_Item] | None" = None
+    offsets: "_Item | None" = None
+    partitions: "list[_Item] | None" = None
+
+    def __post_init__(self) -> None:
+        if next(_items.get()) > RECORDS_AND_HEADERS_MAX:
+            raise too_many_records_error()
+
+
+class _PackedRecord(_Item, gc=False):
+    key: Raw = Raw(b"\xc0")
+    value: Raw = Raw(b"\xc0")
+
+    def __post_init__(self) -> None:
+        if memoryview(self.key)[0] in _PACKED_LISTS or memoryview(self.value)[0] in _PACKED_LISTS:
+            raise bad_request("key and value must be bytes, a string or nil, not a map or an array")
+        _Item.__post_init__(self)
+
+
+class _PackedRecords(Struct, gc=False):
+    records: list[_PackedRecord]
+
+
+_decode_json: Final = msgspec.json.Decoder(_Item).decode
+_decode_packed: Final = msgspec.msgpack.Decoder(_PackedRecords).decode
+
+
+def too_many_records_error() -> ApiError:
+    message = f"the body has more than {RECORDS_AND_HEADERS_MAX} records and headers in all: send smaller batches"
+    return ApiError(422, BATCH, message)
+
+
+async def check_values(body: bytes, pace: Pace) -> None:
+    """Refuse (400) JSON with more than `VALUES_MAX` values in its arrays and objects."""
+    if len(body) <= 2 * VALUES_MAX:
+        return
+    commas = 0
+    for piece in without_strings(body):
+        commas += piece.count(b",")
+        if commas >= VALUES_MAX:
+            raise bad_request(f"the body has more than {VALUES_MAX} values: send fewer in one request")
+        await pace.pause_if_due()
+
+
+async def check_json_records(body: bytes, pace: Pace) -> None:
+    """Refuse (422) JSON with more than `RECORDS_AND_HEADERS_MAX` records and headers."""
+    if len(body) > 3 * RECORDS_AND_HEADERS_MAX and body.count(b"{") > RECORDS_AND_HEADERS_MAX:
+        await _count_items(_decode_json, body, pace)
+
+
+async def check_packed_records(body: bytes, pace: Pace) -> None:
+    """As `check_json_records`, for MessagePack; also refuses (400) keys and values that are lists."""
+    if len(body) > RECORDS_AND_HEADERS_MAX:
+        await _count_items(_decode_packed, body, pace)
+
+
+async def _count_items(decode: Callable[[bytes], object], body: bytes, pace: Pace) -> None:
+    await pace.pause_if_due()
+    _items.set(count())
+    with suppress(msgspec.DecodeError, ValueError, RecursionError):  # the real decoder gets no further, and explains
+        decode(body)
+    await pace.pause_if_due()
