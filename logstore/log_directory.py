@@ -7,7 +7,7 @@ restart scans little. A directory that another process uses is refused with KAFK
 """
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -24,7 +24,7 @@ from logstore.files.checkpoints import (
     RecoveryPoint,
     read_offsets,
 )
-from logstore.files.disk import DELETED_SUFFIX, Disk, storage_refusal
+from logstore.files.disk import DELETED_SUFFIX, Disk, Shortage, storage_refusal
 from logstore.files.partition_folder import (
     PartitionName,
     folder_name,
@@ -60,13 +60,14 @@ class LogDirectory:
         flusher: Flusher,
         defaults: LogConfig | None = None,
         reserved_bytes: int = 64 << 20,
+        coordinator_topics: Collection[str] = (),
         open_files_max: int = 512,
         checkpoint_bytes: int = CHECKPOINT_BYTES,
         producer_id_expiration_ms: int = EXPIRATION_MS,
     ) -> None:
         """`open_files_max`: the open segment files of all logs, half of the usual limit of 1,024 descriptors.
 
-        `checkpoint_bytes`: write checkpoints after this many appended bytes.
+        `checkpoint_bytes`: write checkpoints after this many appended bytes. `coordinator_topics` may use the reserve.
         """
         self.path = path = path.rstrip("/") or "/"
         self.defaults = defaults if defaults is not None else LogConfig()
@@ -86,6 +87,7 @@ class LogDirectory:
             storage=storage,
             open_files_max=open_files_max,
             reserved_bytes=reserved_bytes,
+            coordinator_topics=coordinator_topics,
             submit=flusher.submit,
             checkpoint=self._write_checkpoints,
             finish_checkpoint=self._finish_checkpoint,
@@ -112,6 +114,10 @@ class LogDirectory:
     @property
     def free_bytes(self) -> int:
         return self._storage.free_bytes(self.path)
+
+    def shortage(self) -> Shortage | None:
+        """None unless the disk is full; raises OSError."""
+        return self._disk.shortage()
 
     # ---- opening
 

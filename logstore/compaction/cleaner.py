@@ -122,7 +122,7 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         drops_tombstones=drops_tombstones,
         producer_batch_ends=_producer_batch_ends(log),
         aborts=tuple(find_aborts(log, segments[0].base_offset, segments[-1].next_offset)),
-        reserved_bytes=log.disk.reserved_bytes,
+        reserved_bytes=log.disk.reserve_for(log.topic_name),
         generation=log.generation,
     )
 

@@ -1,6 +1,7 @@
 """The disk of one log directory: storage, open files, free space, and whether it has failed (S19).
 
 It refuses writes with KAFKA_STORAGE_ERROR after a failure, and while they would leave less than `reserved_bytes` free.
+The logs of coordinators may use that reserve down to `METADATA_BYTES`, so that groups read and transactions end.
 A failure is permanent: after EIO or a failed fsync the kernel may drop the dirty pages and report success next time, so
 neither is retried. A lack of space or file descriptors is temporary.
 """
@@ -9,20 +10,33 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from logstore.files.open_files import OpenFiles
 from logstore.storage import OUT_OF_DESCRIPTORS, OUT_OF_SPACE, TRANSIENT_ERRORS
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from logstore.storage import Storage
 
 SPACE_CHECK_BYTES: Final = 16 << 20
 SPACE_CHECK_MS: Final = 1000
+METADATA_BYTES: Final = 16 << 20
+"""The part of the reserve that coordinators leave to the metadata journal and to checkpoints."""
+COORDINATOR_WRITE_BYTES: Final = 1 << 20
+OUT_OF_SPACE_MS: Final = 3000
+"""A disk that reports free space but takes no write, as with a quota, counts as full for this long: followers try
+again once a second."""
 DELETED_SUFFIX: Final = ".deleted"
+
+
+class Shortage(NamedTuple):
+    """The state of a full disk."""
+
+    free_bytes: int
+    refuses_coordinators: bool
 
 
 def storage_refusal(message: str) -> RefusedError:
@@ -64,6 +78,7 @@ class Disk:
         checkpoint: Callable[[], None],
         finish_checkpoint: Callable[[], None],
         on_failure: Callable[[OSError], None],
+        coordinator_topics: Collection[str] = (),
     ) -> None:
         """`checkpoint` writes all offsets now; `finish_checkpoint` waits for one that another thread writes."""
         self.path = path
@@ -80,9 +95,12 @@ class Disk:
         self._budget_bytes = -1
         self._checked_ms = 0
         self._latest_clock_ms = 0
+        self._coordinator_topics = coordinator_topics
+        self._refused_bytes = 0
+        self._out_of_space_until_ms = 0
 
-    def admit(self, size_bytes: int, now_ms: int) -> None:
-        """Refuse a write of `size_bytes` if the disk is offline or too full.
+    def admit(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
+        """Refuse a write of `size_bytes` to this topic if the disk is offline or too full.
 
         Reads the free space once a second or every 16 MiB, and whenever the clock jumps (S20).
         """
@@ -91,20 +109,39 @@ class Disk:
         self.admitted_bytes += size_bytes
         self._budget_bytes -= size_bytes
         if self._budget_bytes < 0 or not 0 <= now_ms - self._checked_ms < SPACE_CHECK_MS:
-            self._check_space(size_bytes, now_ms)
+            self._check_space(size_bytes, now_ms, topic_name)
 
-    def _check_space(self, size_bytes: int, now_ms: int) -> None:
+    def _check_space(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
         free_bytes = self.storage.free_bytes(self.path)
-        spare_bytes = free_bytes - self.reserved_bytes - size_bytes
         self._checked_ms = now_ms
         self.note_clock(now_ms)
-        self._budget_bytes = min(SPACE_CHECK_BYTES, spare_bytes)
-        if spare_bytes < 0:
-            self._budget_bytes = -1
+        self._budget_bytes = min(SPACE_CHECK_BYTES, free_bytes - self.reserved_bytes - size_bytes)
+        left_bytes = self.reserve_for(topic_name)
+        if free_bytes - size_bytes < left_bytes:
+            self._refused_bytes = max(self._refused_bytes, min(size_bytes, SPACE_CHECK_BYTES))
+            limit = f"log.dir.reserved.bytes={left_bytes}" if left_bytes == self.reserved_bytes else left_bytes
             raise storage_refusal(
                 f"log directory {self.path} has {free_bytes} bytes free, and a write of {size_bytes} must leave"
-                f" log.dir.reserved.bytes={self.reserved_bytes}: free space or lower retention; reads still work"
+                f" {limit}: free space or lower retention; reads still work"
             )
+
+    def reserve_for(self, topic_name: str) -> int:
+        """The bytes that a write to this topic must leave free."""
+        is_coordinated = topic_name in self._coordinator_topics
+        return min(self.reserved_bytes, METADATA_BYTES) if is_coordinated else self.reserved_bytes
+
+    def shortage(self) -> Shortage | None:
+        """Read the free space; None if the disk is not full. Raises OSError.
+
+        Writes stop just above the reserve, so the disk is also full until a write that it has refused would fit.
+        """
+        free_bytes = self.storage.free_bytes(self.path)
+        if free_bytes - self._refused_bytes < self.reserved_bytes:
+            self._out_of_space_until_ms = 0
+            return Shortage(free_bytes, free_bytes - COORDINATOR_WRITE_BYTES < min(self.reserved_bytes, METADATA_BYTES))
+        self._refused_bytes = 0
+        is_out_of_space = self.uptime_ms < self._out_of_space_until_ms
+        return Shortage(free_bytes, refuses_coordinators=True) if is_out_of_space else None
 
     def note_clock(self, now_ms: int) -> None:
         """Remember the latest time that the wall clock has shown."""
@@ -152,9 +189,10 @@ class Disk:
         if paths:
             self._submit(partial(unlink_all, self.storage, paths))
 
-    def recheck_space(self) -> None:
-        """Make the next write read the free space again."""
+    def note_out_of_space(self) -> None:
+        """A write has failed for lack of space: the next one reads the free space again."""
         self._budget_bytes = -1
+        self._out_of_space_until_ms = self.uptime_ms + OUT_OF_SPACE_MS
 
     def fail(self, error: OSError) -> None:
         """Take the directory offline; only the first call has an effect."""

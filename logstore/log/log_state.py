@@ -168,7 +168,7 @@ class LogState:
         """Refuse an append of `size_bytes` that the log or the disk cannot take."""
         if self.is_closed or self.damaged_from is not None:
             self.check_writable()
-        self.disk.admit(size_bytes, now_ms)
+        self.disk.admit(size_bytes, now_ms, self.topic_name)
 
     def admit_markers(self) -> None:
         """As `admit_append`, but markers may use the disk's reserve: readers and the cleaner wait for them (T3)."""

@@ -170,7 +170,7 @@ class Segment:
         except OSError as error:
             self.disk.fail(error)
             raise
-        self.disk.recheck_space()
+        self.disk.note_out_of_space()
         raise storage_refusal(
             f"the disk of log directory {self.disk.path} is full ({reason}): nothing was written; free space or lower"
             " retention; reads still work"

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from logstore.log_config import LogConfig
-from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
+from tests.logstore.owner import TOPIC_ID, Owner, append, batch, copied, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import check_batches
@@ -101,6 +101,51 @@ def test_below_the_reserve_writes_are_refused_and_reads_go_on():
     assert TEN == values(log)
     storage.capacity_bytes += 1 << 20
     append(log, [b"after"], now_ms=5001)
+
+
+def leave_free(storage, free_bytes):
+    storage.capacity_bytes += free_bytes - storage.free_bytes("")
+
+
+@pytest.mark.parametrize(("reserved_bytes", "left_bytes"), [(64 << 20, 16 << 20), (4 << 20, 4 << 20)])
+def test_coordinators_and_their_followers_use_the_reserve_down_to_16_mib(reserved_bytes, left_bytes):
+    storage = SimulatedStorage()
+    directory = Owner(storage, reserved_bytes=reserved_bytes, coordinator_topics={"offsets"}).open().directory
+    led, followed = (directory.create_log(TOPIC_ID, "offsets", partition) for partition in (0, 1))
+    other = directory.create_log(TOPIC_ID, "orders", 2)
+    leave_free(storage, left_bytes + 200)
+    append(led, [b"x"])
+    followed.append_replicated(copied(range(1)), now_ms=0)
+    for log in (other, led):
+        with pytest.raises(RefusedError, match="free space or lower retention"):
+            append(log, [bytes(200)])
+    with pytest.raises(RefusedError, match=f"must leave .*{left_bytes}"):
+        followed.append_replicated(copied(range(1, 4)), now_ms=0)
+    assert directory.shortage().refuses_coordinators
+
+
+def test_a_disk_is_full_until_the_write_that_it_refused_would_fit():
+    """Its own writes never take a disk below the reserve."""
+    storage, owner, log = a_log_with_ten_records()
+    leave_free(storage, (64 << 20) + 500)
+    assert owner.directory.shortage() is None
+    with pytest.raises(RefusedError):
+        append(log, [bytes(1000)], now_ms=5000)
+    assert ((64 << 20) + 500, False) == owner.directory.shortage()
+    storage.capacity_bytes += 1000
+    assert owner.directory.shortage() is None
+
+
+def test_a_disk_that_reports_space_and_takes_no_write_is_full_for_a_while():
+    storage, owner, log = a_log_with_ten_records()
+    owner.directory.tick(0)
+    storage.fail("pwrite", errno.EDQUOT)
+    with pytest.raises(RefusedError):
+        append(log, [b"x"])
+    owner.directory.tick(2000)
+    assert owner.directory.shortage().refuses_coordinators
+    owner.directory.tick(3000)
+    assert owner.directory.shortage() is None
 
 
 def test_free_space_is_asked_for_seldom():

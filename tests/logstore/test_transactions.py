@@ -160,7 +160,7 @@ def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goe
     copy(leader.log, follower.log)
     for one in (leader, follower):
         one.storage.capacity_bytes = 10_000
-        one.log.disk.recheck_space()
+        one.log.disk.note_out_of_space()
     with refused(leader.log, ErrorCode.KAFKA_STORAGE_ERROR):
         send(leader.log, 1, b"c")
     end(leader.log, 1, commits=True)
