@@ -156,7 +156,9 @@ class CheckpointWriter:
                 log.compaction.written_point = point
                 log.compaction.holes_are_written = True
             for log in checkpoint.producer_logs:
-                old = log.producers.end_save(log.segments, synced_end_offset=log.synced_end_offset)
+                old = log.producers.end_save(
+                    log.segments, log_start_offset=log.log_start_offset, synced_end_offset=log.synced_end_offset
+                )
                 self._disk.unlink_later(old)
             return True
         self._written.clear()

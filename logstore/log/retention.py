@@ -1,8 +1,8 @@
 """Delete the oldest records of a log: by age, by size, or on request (DeleteRecords).
 
 The log start moves in memory, then in the checkpoint, then the files are deleted, oldest first. Only committed records
-(below the high watermark) are deleted. Retention deletes whole segments, and the active one only after a roll. Sources:
-Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
+(below the high watermark) are deleted. Retention deletes whole segments, and the active one only after a roll; on a
+full disk `logstore/shortening.py` frees parts of one. Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 """
 
 from __future__ import annotations

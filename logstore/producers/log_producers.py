@@ -21,7 +21,7 @@ from logstore.producers.producer_state import ANYTHING_FORGOTTEN, NOTHING_FORGOT
 from logstore.producers.replay import Replay, note_batch
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from logstore.files.disk import Disk
     from logstore.producers.transactions import Transactions
@@ -267,6 +267,29 @@ class LogProducers:
                 state.transactions.settle(base_offset)
             self._due = {**self._due, base_offset: state}
 
+    def replay_in_steps(self, segments: Segments, offset: int) -> Iterator[ProducerState]:
+        """Build the state below `offset`, where a batch of the first segment begins: the last value is that state.
+
+        Each step reads at most about `SNAPSHOT_BATCHES` headers. Raises OSError; BrokenBatchError or
+        BrokenHeadersError at new damage.
+        """
+        first, snapshots = segments[0], [known for known in self._snapshots if known <= offset]
+        reached = max([first.base_offset, *snapshots])
+        state = self._replay_to(reached, [first], snapshots).state
+        yield state
+        while reached < min(offset, self.end_offset):
+            head = first.locate(min(reached + SNAPSHOT_BATCHES, offset))
+            replay = Replay(state, reached, [first], now_ms=self._disk.uptime_ms)
+            reached = offset if head is None else min(head.next_offset, offset)
+            replay.run(reached, None)
+            if state.transactions is not None:
+                state.transactions.settle(reached)
+            yield state
+
+    def add_snapshot(self, offset: int, state: ProducerState) -> None:
+        """Write this state, the one below `offset`, with the next checkpoint."""
+        self._due = {**self._due, offset: state}
+
     def take_snapshot_if_new(self, segments: Segments, offset: int, *, batches_min: int = SNAPSHOT_BATCHES) -> None:
         """Take a snapshot at the log's end `offset` if there are `batches_min` batches since the last one."""
         if self._unsaved_batches >= batches_min and self._state is not None:
@@ -281,7 +304,7 @@ class LogProducers:
         self._unsaved_batches = 0
         return {snapshot_path(self._folder, offset): state for offset, state in self._saving.items()}
 
-    def end_save(self, segments: Segments, *, synced_end_offset: int) -> list[str]:
+    def end_save(self, segments: Segments, *, log_start_offset: int, synced_end_offset: int) -> list[str]:
         """The snapshots are durable: return the paths of those that are no longer needed."""
         known = sorted({*self._snapshots, *self._saving})
         self._saving = NOTHING
@@ -289,6 +312,7 @@ class LogProducers:
         kept = {segment.base_offset for segment in segments}
         kept.update([offset for offset in known if offset <= synced_end_offset][-SNAPSHOTS_KEPT:])
         kept.update([offset for offset in known if offset <= first][-1:])
+        kept.update([offset for offset in known if offset <= log_start_offset][-1:])  # a segment may soon begin there
         kept.update(offset for offset in known if offset > synced_end_offset)
         self._snapshots = tuple(offset for offset in known if offset in kept)
         return [snapshot_path(self._folder, offset) for offset in known if offset not in kept]

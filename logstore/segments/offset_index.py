@@ -6,6 +6,7 @@ before its offset.
 """
 
 import struct
+from bisect import bisect_right
 
 from logstore.segments.sparse_index import SparseIndex
 
@@ -16,6 +17,11 @@ class OffsetIndex(SparseIndex):
     ENTRY = struct.Struct(">ii")
     SUFFIX = ".index"
     __slots__ = ()
+
+    def offset_before(self, position: int) -> int:
+        """The relative offset of the last entry at or before `position`; 0 if there is none."""
+        count = bisect_right(range(len(self)), position, key=lambda index: self._entries(index, 1)[0][1])
+        return self._entries(count - 1, 1)[0][0] if count else 0
 
     def truncate_to_position(self, position: int) -> None:
         """Remove the entries at or beyond `position`."""

@@ -5,6 +5,10 @@ replacement: recovery completes a `.swap` file, whose name holds the offsets it 
 Then the old files are renamed to `.deleted`, and the new ones get their final names. This relies on the order of
 changes within one folder, which journaling file systems keep.
 Invariant: no checkpoint names a position in a replaced segment (see `CompactionState.written_point`).
+
+The rest of a shortened segment has a later base offset, and is renamed to `{old base}-{base}.rest`. It counts once the
+old log file is gone; while that is there, recovery deletes the rest. A checkpoint may name the old segment, since no
+other gets its name: recovery then reads the log from its start.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ if TYPE_CHECKING:
 
 CLEANED_SUFFIX: Final = ".cleaned"
 _SWAP: Final = re.compile(r"([0-9]{20})-([0-9]{20})\.swap")
+_REST: Final = re.compile(r"([0-9]{20})-([0-9]{20})\.rest")
 _INDEX_SUFFIXES: Final = (OffsetIndex.SUFFIX, TimeIndex.SUFFIX)
 _SEGMENT_SUFFIXES: Final = (LOG_SUFFIX, TXNINDEX_SUFFIX, *_INDEX_SUFFIXES)
 
@@ -37,6 +42,11 @@ def stem(folder: str, base_offset: int) -> str:
 def swap_path(folder: str, base_offset: int, next_offset: int) -> str:
     """The path of a cleaned log file that replaces the offsets [base_offset, next_offset)."""
     return f"{stem(folder, base_offset)}-{next_offset:020d}.swap"
+
+
+def rest_path(folder: str, old_base_offset: int, base_offset: int) -> str:
+    """The path of a log file with the batches from `base_offset` on of the segment at `old_base_offset`."""
+    return f"{stem(folder, old_base_offset)}-{base_offset:020d}.rest"
 
 
 def take_place(storage: Storage, folder: str, swap: str, base_offset: int) -> None:
@@ -53,12 +63,23 @@ def finish_swaps(storage: Storage, folder: str, names: Iterable[str]) -> bool:
     names = set(names)
     found = [(name, int(match[1]), int(match[2])) for name in sorted(names) if (match := _SWAP.fullmatch(name))]
     for name, base_offset, next_offset in found:
-        for old in sorted(names):
-            digits, dot, suffix = old.partition(".")
-            is_segment = dot + suffix in _SEGMENT_SUFFIXES and len(digits) == 20 and digits.isdigit()
-            if is_segment and base_offset <= int(digits) < next_offset:
-                storage.rename(f"{folder}/{old}", f"{folder}/{old}{DELETED_SUFFIX}")
+        _hide_segments(storage, folder, names, range(base_offset, next_offset))
         take_place(storage, folder, f"{folder}/{name}", base_offset)
-    if found:
+    rests = [(name, int(match[1]), int(match[2])) for name in sorted(names) if (match := _REST.fullmatch(name))]
+    for name, old_base_offset, base_offset in rests:
+        if storage.status(stem(folder, old_base_offset) + LOG_SUFFIX) is not None:
+            storage.unlink(f"{folder}/{name}")
+        else:
+            _hide_segments(storage, folder, names, range(old_base_offset, base_offset))
+            take_place(storage, folder, f"{folder}/{name}", base_offset)
+    if found or rests:
         storage.fsync_directory(folder)
-    return bool(found)
+    return bool(found or rests)
+
+
+def _hide_segments(storage: Storage, folder: str, names: Iterable[str], base_offsets: range) -> None:
+    for name in sorted(names):
+        digits, dot, suffix = name.partition(".")
+        is_segment = dot + suffix in _SEGMENT_SUFFIXES and len(digits) == 20 and digits.isdigit()
+        if is_segment and int(digits) in base_offsets:
+            storage.rename(f"{folder}/{name}", f"{folder}/{name}{DELETED_SUFFIX}")

@@ -61,6 +61,11 @@ class Segments:
         index = self._segments.index(run[0])
         self._segments[index : index + len(run)] = [segment]
 
+    def replace_first(self, rest: Segment) -> None:
+        """Replace the first segment by one with its last offsets."""
+        assert self._segments[0].base_offset < rest.base_offset < rest.next_offset == self._segments[0].next_offset
+        self._segments[0] = rest
+
     def remove_first(self, count: int) -> list[Segment]:
         removed, self._segments[:count] = self._segments[:count], []
         return removed

@@ -1,0 +1,262 @@
+"""Free the part of a log's first segment that retention or a trim lets go, by copying the part that must stay.
+
+Retention deletes whole segments, of a GiB by default, which on a full disk may be all that a partition has. The order
+survives a crash at any point:
+1. If the segment is the active one, the log rolls, so that no append changes it.
+2. Another thread copies the rest, with every CRC checked, and syncs it under a name that recovery deletes.
+3. The log start and a snapshot of the producers there are checkpointed.
+4. The rest takes the place of the segment (`segments/segment_swap.py`).
+Invariants: the rest has every batch with a record that is not committed, or that is above the log start and within
+`retention.ms` and `retention.bytes` (S1); the copy leaves space for the metadata journal (S19).
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from logstore.compaction.cleaned_file import CleanedFile
+from logstore.files.disk import METADATA_BYTES, storage_refusal
+from logstore.log.aborts import find_aborts
+from logstore.log.damage import note_damage
+from logstore.producers.replay import BrokenHeadersError
+from logstore.segments.batch_walk import BrokenBatchError, scan_batches
+from logstore.segments.segment import LOG_SUFFIX, Segment
+from logstore.segments.segment_swap import CLEANED_SUFFIX, rest_path, stem, take_place
+from logstore.segments.segments import discard_segments
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from logstore.partition_log import PartitionLog
+    from logstore.producers.producer_state import ProducerState
+    from logstore.segments.aborted_transactions import Abort
+
+STEP_BYTES: Final = 256 << 10
+COPIED_PER_FREED_MAX: Final = 16
+"""Retention copies at most this many bytes to free one; otherwise each expiring batch would cause a copy."""
+
+
+class Cut(NamedTuple):
+    """The first `freed_bytes` of a segment may go; the other `kept_bytes` begin at `offset`."""
+
+    segment: Segment
+    offset: int
+    freed_bytes: int
+    kept_bytes: int
+
+    @property
+    def needed_bytes(self) -> int:
+        """The free space that the copy needs."""
+        return self.kept_bytes + _left_bytes(self.segment)
+
+
+def _left_bytes(segment: Segment) -> int:
+    """What a copy leaves free: less than coordinators do, so that it also fits after they have used their share."""
+    return min(METADATA_BYTES // 2, segment.disk.reserved_bytes // 4)
+
+
+def find_cut(log: PartitionLog, now_ms: int) -> Cut | None:
+    """Find where the first segment can be cut; None if all of it stays, or none.
+
+    `now_ms`: the wall clock. Raises OSError or KAFKA_STORAGE_ERROR; notes damage.
+    """
+    if not _is_usable(log) or not len(log.segments) or not log.segments[0].size_bytes:
+        return None
+    segment = log.segments[0]
+    try:
+        expired = _cut_at(segment, min(_retained_offset(log, segment, now_ms), log.high_watermark))
+        trimmed = _cut_at(segment, log.log_start_offset)
+    except BrokenBatchError as broken:
+        note_damage(log, segment, broken)
+        return None
+    if expired is None or expired.kept_bytes > COPIED_PER_FREED_MAX * expired.freed_bytes:
+        return trimmed
+    return expired if expired.offset >= log.log_start_offset else trimmed
+
+
+def _is_usable(log: PartitionLog) -> bool:
+    return not log.is_closed and log.damaged_from is None and log.disk.failure is None
+
+
+def _cut_at(segment: Segment, offset: int) -> Cut | None:
+    """The cut before the batch that holds `offset`, or that follows it after compaction."""
+    head = segment.locate(offset) if segment.base_offset < offset < segment.next_offset else None
+    if head is None or not head.position:
+        return None
+    return Cut(segment, min(head.base_offset, offset), head.position, segment.size_bytes - head.position)
+
+
+def _retained_offset(log: PartitionLog, segment: Segment, now_ms: int) -> int:
+    """The offset in the first segment below which retention would delete all batches if each were a segment."""
+    config, offset = log.config, segment.base_offset
+    if config.deletes_old_segments and 0 <= config.retention_bytes < log.size_bytes:
+        offset = _offset_by_size(segment, log.size_bytes - config.retention_bytes)
+    if config.deletes_old_segments and config.retention_ms >= 0:
+        offset = max(offset, _offset_by_age(segment, now_ms - config.retention_ms))
+    return offset
+
+
+def _offset_by_size(segment: Segment, surplus_bytes: int) -> int:
+    """The offset after the last batch that ends within the first `surplus_bytes`."""
+    near = segment.locate(segment.base_offset + segment.offset_index.offset_before(surplus_bytes))
+    if near is None or near.position > surplus_bytes:
+        return segment.base_offset  # the index was wrong, and is rebuilt now
+    offset = near.base_offset
+    for head in segment.heads(near.position, near.base_offset):
+        if head.position + head.size_bytes > surplus_bytes:
+            break
+        offset = head.next_offset
+    return offset
+
+
+def _offset_by_age(segment: Segment, oldest_ms: int) -> int:
+    """The offset after the last batch that is older than `oldest_ms` and follows no younger one."""
+    offset = segment.base_offset
+    if segment.first_timestamp_ms < oldest_ms and segment.max_timestamp_ms >= 0:
+        for head in segment.heads(*segment.start_for_timestamp(oldest_ms - 1)):
+            if head.max_timestamp_ms >= oldest_ms:
+                break
+            if head.max_timestamp_ms >= 0:
+                offset = head.next_offset
+    return offset
+
+
+class Shortening:
+    """Carries out one cut: call `prepare`, then `copy`, each until it returns False, then `replace`; `discard` always.
+
+    `copy` and `discard` may run in any thread, the others run on the owner's. All but `discard` raise OSError or
+    KAFKA_STORAGE_ERROR, and leave every record readable that must stay. The log may change between the calls.
+    """
+
+    def __init__(self, log: PartitionLog, cut: Cut) -> None:
+        segment = cut.segment
+        if segment is log.segments.active:
+            log.roll()
+            log.sync_again()
+        self._log = log
+        self._cut = cut
+        self._planned = log.generation, log.log_start_offset, log.config
+        self._storage = log.disk.storage
+        self._replay = iter(()) if log.producers.is_unused else log.producers.replay_in_steps(log.segments, cut.offset)
+        self._producers: ProducerState | None = None
+        self._broken: BrokenBatchError | None = None
+        self._file: CleanedFile | None = None
+        self._is_copied = False
+        self._steps = self._copy_in_steps(segment.file.path, segment.next_offset, may_have_holes=segment.may_have_holes)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the cut is still right: the log was not truncated, trimmed or cleaned, and has the same settings."""
+        log = self._log
+        is_same = self._planned == (log.generation, log.log_start_offset, log.config)
+        return is_same and _is_usable(log) and log.segments.holds([self._cut.segment])
+
+    def prepare(self) -> bool:
+        """Read some of the batch headers before the cut, for the state of their producers (S13, T1)."""
+        if not self.is_current:
+            return False
+        with self._noting_damage():
+            state = next(self._replay, None)
+            self._producers = state or self._producers
+            return state is not None
+        return False
+
+    @contextmanager
+    def _noting_damage(self) -> Iterator[None]:
+        try:
+            yield
+        except BrokenHeadersError as found:
+            note_damage(self._log, found.segment, found.broken)
+        except BrokenBatchError as broken:
+            note_damage(self._log, self._cut.segment, broken)
+
+    def copy(self) -> bool:
+        """Copy about `STEP_BYTES`."""
+        try:
+            return next(self._steps, False)
+        except BrokenBatchError as broken:
+            self._broken = broken
+            return False
+
+    def _copy_in_steps(self, path: str, end_offset: int, *, may_have_holes: bool) -> Generator[bool, None, None]:
+        storage, cut, log = self._storage, self._cut, self._log
+        self._check_space(cut.kept_bytes)
+        handle = storage.open_read_only(path)
+        try:
+            interval_bytes = cut.segment.index_interval_bytes
+            file = self._file = CleanedFile(storage, log.folder, cut.offset, index_interval_bytes=interval_bytes)
+            start, end, paused_at = cut.freed_bytes, cut.freed_bytes + cut.kept_bytes, 0
+            read_at = partial(storage.pread, handle)
+            for _, batch in scan_batches(
+                read_at, start, end, cut.offset, end_offset=end_offset, may_have_holes=may_have_holes
+            ):
+                file.append(batch.buffer, batch.last_offset, batch.max_timestamp)
+                if file.size_bytes - paused_at >= STEP_BYTES:
+                    paused_at = file.size_bytes
+                    yield True
+                    self._check_space(cut.kept_bytes - file.size_bytes)
+            file.finish(modified_ms=cut.segment.modified_ms)
+            self._is_copied = True
+        finally:
+            storage.close(handle)
+
+    def _check_space(self, size_bytes: int) -> None:
+        free_bytes, left_bytes = self._storage.free_bytes(self._log.folder), _left_bytes(self._cut.segment)
+        if free_bytes - size_bytes < left_bytes:
+            raise storage_refusal(f"{free_bytes} bytes are free, and a copy of {size_bytes} must leave {left_bytes}")
+
+    def replace(self) -> bool:
+        """Put the copy in the segment's place; False if the log has changed or is damaged (S18)."""
+        log, cut = self._log, self._cut
+        if self._broken is not None and self.is_current:
+            note_damage(log, cut.segment, self._broken)
+        if not self._is_copied or not self.is_current:
+            return False
+        aborts = find_aborts(log, cut.offset, cut.segment.next_offset)
+        if not self.is_current:
+            return False  # the search has found damage
+        if self._producers is not None:
+            log.producers.add_snapshot(cut.offset, self._producers)
+        log.delete_records_before(cut.offset)
+        log.disk.write_checkpoints(must_succeed=True)
+        rest = rest_path(log.folder, cut.segment.base_offset, cut.offset)
+        try:
+            self._storage.rename(stem(log.folder, cut.offset) + LOG_SUFFIX + CLEANED_SUFFIX, rest)
+        except FileNotFoundError:
+            return False  # recovery took it for a leftover of the last process
+        except OSError as error:
+            log.disk.refuse_or_fail(error, f"no space for {rest}")
+        self._file = None
+        log.disk.attempt(partial(self._swap, rest, aborts))
+        return True
+
+    def _swap(self, path: str, aborts: list[Abort]) -> None:
+        log, old = self._log, self._cut.segment
+        log.forget_unsynced([old])
+        discard_segments(log.disk, [old])
+        take_place(self._storage, log.folder, path, self._cut.offset)
+        rest = Segment(
+            log.disk,
+            log.folder,
+            self._cut.offset,
+            size_bytes=self._cut.kept_bytes,
+            next_offset=old.next_offset,
+            config=log.config,
+            may_have_holes=old.may_have_holes,
+        )
+        log.segments.replace_first(rest)
+        log.positions = None
+        rest.aborts.complete(abort for abort in aborts if abort.marker_offset < rest.next_offset)
+        if log.producers.has_transactions:
+            rest.aborts.flush(rest.next_offset, stable_offset=old.aborts.stable_offset)
+        log.sync_later(paths=[rest.aborts.path], directories=[log.folder])
+        log.sync_again()  # moves the recovery point out of the old segment
+
+    def discard(self) -> None:
+        """Delete a copy that has not taken the segment's place."""
+        self._steps.close()
+        if self._file is not None:
+            self._file.discard()
+            self._file = None
