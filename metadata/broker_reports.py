@@ -1,14 +1,15 @@
 """Reports of brokers about links, waiting clients, disks and transactions, and the controller's summary of them.
 
-Pure. Advice for an operator (`broker/health/`): no partition changes because of a report, and a new controller starts
-without any. Add fields only, with defaults: brokers and controllers of other versions skip unknown ones.
+Pure. Reports are advice, for an operator (`broker/health/`) and for the choice among replicas that may all lead: no
+invariant depends on one, and a new controller starts without any. Add fields only, with defaults: brokers and
+controllers of other versions skip unknown ones.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct, structs
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from metadata import bounds
 from metadata.integers import MAX_INT32
@@ -46,6 +47,32 @@ class HangingTransactions(Struct, frozen=True):
 HangingByCause = Annotated[tuple[HangingTransactions, ...], Meta(max_length=NAMED_MAX)]
 
 
+class UnfreedLog(Struct, frozen=True):
+    """A log on a full disk whose deletable records stay, since a copy of the others in their segment does not fit."""
+
+    topic: bounds.TopicNameField
+    partition: bounds.PartitionIndexField
+    deletable_bytes: bounds.BytesField
+    needed_bytes: bounds.BytesField
+    """The free space that the copy needs."""
+
+
+class FullDisk(Struct, frozen=True, kw_only=True):
+    """A log directory that takes no records (S19)."""
+
+    broker_id: bounds.BrokerIdField
+    path: bounds.MessageField
+    free_bytes: bounds.BytesField
+    refuses_coordinators: bool = False
+    """Groups and transactions have used their part of the reserve too."""
+    unfreed_count: bounds.CountField = 0
+    unfreed: UnfreedLog | None = None
+    """The one that needs the least space."""
+
+
+FullDisks = Annotated[tuple[FullDisk, ...], Meta(max_length=NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -58,6 +85,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     relieved_ms_ago: bounds.MillisecondsField | None = None
     """`HeartbeatAnswer.relieved_ms_ago` as this broker last received it."""
     hanging_transactions: HangingByCause = ()
+    full_disks: FullDisks | UnsetType = UNSET
+    """Left out if there are none, and before metadata version 4."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -75,6 +104,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     without_disk: Brokers = ()
     """Brokers whose log directories are all offline."""
     hanging_transactions: HangingByCause = ()
+    full_disks: FullDisks | UnsetType = UNSET
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -83,6 +113,11 @@ NO_TROUBLES: Final = ClusterTroubles()
 def is_overwhelmed(report: BrokerReport | None) -> bool:
     """Whether clients of that broker wait too long."""
     return report is not None and report.requests_wait_ms >= CLIENTS_WAIT_MS
+
+
+def full_disks_of(source: BrokerReport | ClusterTroubles | None) -> FullDisks:
+    """The full disks that a report or a summary names."""
+    return () if source is None or source.full_disks is UNSET else source.full_disks
 
 
 def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
@@ -117,4 +152,5 @@ def troubles_of(
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
+        full_disks=tuple(disk for by in sorted(reports) for disk in full_disks_of(reports[by]))[:NAMED_MAX] or UNSET,
     )

@@ -16,7 +16,7 @@ from msgspec import structs
 from metadata.answers import AdminAnswer, HeartbeatAnswer, RegistrationAnswer
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.broker_entries import unfenced_broker
-from metadata.broker_reports import BrokerReport, ClusterTroubles, troubles_of
+from metadata.broker_reports import BrokerReport, ClusterTroubles, full_disks_of, troubles_of
 from metadata.commands import (
     BeginControlledShutdown,
     ChangePartitions,
@@ -191,6 +191,7 @@ class Controller:
             usable_brokers=self.usable_brokers(image, now_ms),
             policy=self._settings.topics,
             new_id=new_id,
+            full_brokers=self._full_brokers(),
         )
         decision = decide(request, context)
         if not isinstance(decision, Command):
@@ -201,6 +202,10 @@ class Controller:
     def usable_brokers(self, image: Image, now_ms: int) -> tuple[int, ...]:
         """The brokers that may get new partitions: in service, with a live session."""
         return tuple(sorted(b.broker_id for b in image.brokers.values() if b.in_service and self._is_alive(b, now_ms)))
+
+    def _full_brokers(self) -> set[int]:
+        """The brokers whose last heartbeat reported a full disk."""
+        return {b for b, session in self._sessions.items() if full_disks_of(session.report)}
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
         """The proposal that gives a new cluster the latest metadata version, if it is due.
@@ -239,7 +244,7 @@ class Controller:
         settings = self._settings
         if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
             return
-        usable, reports = self.usable_brokers(image, now_ms), self._sessions
+        usable, reports = set(self.usable_brokers(image, now_ms)) - self._full_brokers(), self._sessions
         able = [b for b in usable if self._relief.may_lead_more(b, reports[b].report, now_ms=now_ms)]
         changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
         if len(changes) < MAX_CHANGES_PER_COMMAND:
@@ -287,7 +292,7 @@ class Controller:
     def _elect_with(
         self, image: Image, brokers: Mapping[int, Broker], settled: SettledTopics | None = None
     ) -> Election:
-        return elect(image, brokers, self._settings.topics.broker_defaults, settled)
+        return elect(image, brokers, self._settings.topics.broker_defaults, settled, full=self._full_brokers())
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
         """False for `proposal_retry_ms` after the same command was proposed."""

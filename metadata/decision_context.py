@@ -1,6 +1,6 @@
 """The input of the active controller's decisions, besides the request."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -33,11 +33,18 @@ class DecisionContext:
     """Brokers in service with a live session, ascending."""
     policy: TopicPolicy
     new_id: UUID
+    full_brokers: Collection[int] = ()
+    """Brokers that have reported a full disk."""
 
     @property
     def locations(self) -> Locations:
         """Where the registered brokers run."""
         return {b.broker_id: location_of(b.rack, b.peer.host) for b in self.image.brokers.values()}
+
+    @property
+    def brokers_with_space(self) -> Sequence[int]:
+        """The usable brokers without a full disk; all usable ones if each has one."""
+        return [b for b in self.usable_brokers if b not in self.full_brokers] or self.usable_brokers
 
     def rules_of(self, topic: Topic) -> TopicRules:
         """The topic's settings that elections depend on."""

@@ -30,7 +30,7 @@ from metadata.commands import (
 )
 from metadata.config_changes import alter_broker_configs, alter_topic_configs, topic_config_changes
 from metadata.decision_context import DecisionContext, TopicPolicy
-from metadata.elections import next_state, raise_partition_epoch
+from metadata.elections import first_with_space, next_state, raise_partition_epoch
 from metadata.image import Image, Topic
 from metadata.in_sync_changes import alter_partitions
 from metadata.leader_choices import elect_leaders
@@ -170,10 +170,11 @@ def _spread_replicas(
 ) -> tuple[PartitionAssignment, ...]:
     """Spread replicas over the usable brokers, and over the others only if those are too few (as KRaft).
 
-    So a topic can be created while a broker is down.
+    So a topic can be created while a broker is down. Brokers with a full disk are left out if the others are enough.
     """
+    with_space = context.brokers_with_space
     placed = spread(
-        context.usable_brokers,
+        with_space if len(with_space) >= factor else context.usable_brokers,
         partitions=partitions,
         replication_factor=factor,
         start=start,
@@ -192,8 +193,8 @@ def _random_start_and_shift(context: DecisionContext) -> tuple[int, int]:
 
 
 def _new_assignment(replicas: tuple[int, ...], context: DecisionContext) -> PartitionAssignment:
-    """The assignment with the first replica in service as leader, or none if no replica is in service."""
-    leader = next((r for r in replicas if context.image.brokers[r].in_service), -1)
+    """The assignment with the first replica in service as leader, one with space if possible; none if all are down."""
+    leader = first_with_space([r for r in replicas if context.image.brokers[r].in_service], context.full_brokers)
     epoch = -1 if leader == -1 else context.image.brokers[leader].epoch
     return PartitionAssignment(replicas=replicas, leader=leader, leader_broker_epoch=epoch)
 
@@ -349,7 +350,9 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
             continue  # S18: the only replica goes on serving its intact records
         rules = context.rules_of(context.image.topics[topic_id])
         lost = frozenset((broker.broker_id,))
-        change = next_state(topic_id, index, partition, context.image.brokers, rules, lost=lost)
+        change = next_state(
+            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.full_brokers
+        )
         # New epochs in any case, so that a leader with an old state cannot add the replica to the in-sync ones.
         change = change or raise_partition_epoch(topic_id, index, partition, context.image.brokers)
         changes.append(structs.replace(change, ends_leader_epoch=True))

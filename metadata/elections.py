@@ -1,8 +1,8 @@
 """Elect leaders and choose in-sync replicas for the brokers that are in service (KIP-966, rules S3, S10, L2).
 
 Pure functions from an image to partition changes. Candidates are the in-sync replicas, then the eligible leader
-replicas, in the partition's replica order. Other replicas lead only if the topic allows unclean elections, the last
-known leader first. A stopping broker leads on only where no other broker is in sync.
+replicas, in the partition's replica order, those with a full disk last (S19). Other replicas lead only if the topic
+allows unclean elections, the last known leader first. A stopping broker leads on only where no other broker is in sync.
 
 Invariants
 - A replica that leaves the in-sync ones stays eligible while fewer than the minimum are in sync: until then the high
@@ -12,7 +12,7 @@ Invariants
 - A reassignment (KIP-455) completes only under a leader of its target.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -76,8 +76,13 @@ def elect(
     brokers: Mapping[int, Broker],
     broker_defaults: Mapping[str, str],
     settled: SettledTopics | None = None,
+    *,
+    full: Collection[int] = (),
 ) -> Election:
-    """The changes that the state of `brokers` requires; checks the partitions of topics that are not `settled`."""
+    """The changes that the state of `brokers` requires; checks the partitions of topics that are not `settled`.
+
+    `full`: brokers with a full disk.
+    """
     known = SettledTopics() if settled is None else settled
     election = Election()
     leading = {b.broker_id: b.epoch for b in brokers.values() if b.in_service}
@@ -88,7 +93,7 @@ def elect(
             continue
         rules = TopicRules.of(topic, broker_defaults)
         for index, partition in unsettled:
-            change = next_state(topic.topic_id, index, partition, brokers, rules)
+            change = next_state(topic.topic_id, index, partition, brokers, rules, full=full)
             if change is not None:
                 election.changes.append(change)
                 election.demoted |= _demoted_brokers(partition, change)
@@ -121,11 +126,12 @@ def next_state(
     *,
     lost: LostReplicas = NO_REPLICAS,
     placement: Placement | None = None,
+    full: Collection[int] = (),
 ) -> PartitionChange | None:
     """The change that one partition needs, or None.
 
     `lost`: replicas with damaged or missing data (S18). `placement`: the new placement; without one the partition keeps
-    its own, or completes its reassignment.
+    its own, or completes its reassignment. `full`: brokers with a full disk.
     """
     lost |= _lost_everything(partition, brokers)
     state = partition if placement is None else with_placement(partition, placement)
@@ -137,7 +143,7 @@ def next_state(
     elif target is not None:
         leaving = state.leader
     eligible = _eligible(state, in_sync, brokers, rules, lost)
-    leader = _leader(state, in_sync, eligible, brokers, leaving=leaving)
+    leader = _leader(state, in_sync, eligible, brokers, leaving=leaving, full=full)
     unclean = False
     if leader == -1 and not in_sync and rules.allows_unclean_election:
         leader = last_resort(state, [r for r in state.replicas if _in_service(brokers, r) and r not in lost])
@@ -276,6 +282,7 @@ def _leader(
     brokers: Mapping[int, Broker],
     *,
     leaving: int,
+    full: Collection[int],
 ) -> int:
     """The current leader while it is in sync, else the first candidate, or -1.
 
@@ -288,7 +295,12 @@ def _leader(
     in_service = [r for r in in_sync if _in_service(brokers, r)]
     candidates = in_service or [r for r in eligible if _in_service(brokers, r) and r in before]
     staying = [r for r in candidates if leaving == -1 or r not in partition.removing_replicas]
-    return next((r for r in partition.replicas if r in staying), -1)
+    return first_with_space([r for r in partition.replicas if r in staying], full)
+
+
+def first_with_space(candidates: Sequence[int], full: Collection[int]) -> int:
+    """The first candidate whose disks have space, else the first one; -1 without any."""
+    return min(candidates, key=lambda broker_id: broker_id in full, default=-1)
 
 
 def _last_known(partition: Partition, leader: int, lost: LostReplicas) -> int:

@@ -1,7 +1,8 @@
 """Turn an operator's request to elect leaders into a command (ElectLeaders, KIP-460).
 
 Pure. Refuses a leader that is not in service, or not in sync unless the election is unclean; and an unclean election
-while the partition has a leader or can elect one without data loss (L2).
+while the partition has a leader or can elect one without data loss (L2). A broker with a full disk does not replace a
+leader that has space: it would hand the partition back.
 """
 
 from collections.abc import Iterator
@@ -10,7 +11,7 @@ from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.commands import ChangePartitions, PartitionChange
 from metadata.decision_context import DecisionContext
-from metadata.elections import change_leader, last_resort
+from metadata.elections import change_leader, first_with_space, last_resort
 from metadata.image import Image, Partition, Topic
 from metadata.leader_balance import may_take_over
 from metadata.named_partitions import collect_changes, find_partition
@@ -108,7 +109,13 @@ def _preferred_leader(partition: Partition, context: DecisionContext) -> int:
             f"the preferred replica {first} is not in service and in sync; in sync are "
             f"{list(partition.in_sync_replicas)}",
         )
+    _check_space(partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
     return first
+
+
+def _check_space(partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
+    if leader in context.full_brokers and partition.leader not in context.full_brokers:
+        raise RefusedError(code, f"broker {leader} has a full disk and would refuse writes: free space there first")
 
 
 def _designated_leader(partition: Partition, leader: int | None, context: DecisionContext) -> int:
@@ -119,7 +126,7 @@ def _designated_leader(partition: Partition, leader: int | None, context: Decisi
                 ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
                 f"no other replica than the leader {partition.leader} is in service and in sync",
             )
-        return able[0]
+        leader = first_with_space(able, context.full_brokers)
     if leader == partition.leader:
         raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"broker {leader} leads already")
     if leader not in partition.replicas:
@@ -131,6 +138,7 @@ def _designated_leader(partition: Partition, leader: int | None, context: Decisi
             ErrorCode.INELIGIBLE_REPLICA,
             f"broker {leader} is not in service and in sync: it could lack acknowledged records; choose one of {able}",
         )
+    _check_space(partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
     return leader
 
 
