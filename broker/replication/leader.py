@@ -241,6 +241,8 @@ class PartitionLeader:
                 ErrorCode.STALE_BROKER_EPOCH,
                 f"broker_epoch {fetch.broker_epoch} of broker {fetch.broker_id} is over, it is {known_epoch} now",
             )
+        if not fetch.is_read_again:
+            follower.takes_records = fetch.takes_records  # also if it must truncate first, which needs space too
         return self._judge(follower, fetch, log, now_ms)
 
     def _judge(self, follower: FollowerProgress, fetch: FollowerFetch, log: ReplicaLog, now_ms: float) -> FetchVerdict:
@@ -264,7 +266,6 @@ class PartitionLeader:
             now_ms=now_ms,
         )
         follower.log_start_offset = fetch.log_start_offset
-        follower.takes_records = fetch.takes_records
         return self._count(follower, log.log_end_offset, now_ms)
 
     def end_of_epoch(self, log: ReplicaLog, epoch: int) -> EpochEnd:

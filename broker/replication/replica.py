@@ -256,7 +256,10 @@ class Replica(ReplicaRole):
             takes_records=takes_records,
             is_read_again=is_read_again,
         )
-        match leader.on_fetch(fetch, log, now_ms=self._now_ms()):
+        verdict = leader.on_fetch(fetch, log, now_ms=self._now_ms())
+        if not takes_records and not isinstance(verdict, Acknowledged) and broker_id in leader.in_sync_replicas:
+            self._context.on_in_sync_change_wanted(self)  # its full disk keeps it from truncating (S19)
+        match verdict:
             case Diverging(end):
                 return self._empty(fetch_offset, end)
             case OutOfRange(log_start_offset, log_end_offset):

@@ -1,6 +1,7 @@
 """Followers copy their leader's log through errors and restarts, and acknowledge only synced records."""
 
 import asyncio
+import errno
 import threading
 from functools import partial
 from pathlib import Path
@@ -343,6 +344,25 @@ async def test_s19_a_follower_with_a_full_disk_leaves_at_once_and_resumes_when_t
         disk.reserved_bytes = 0
         await until(lambda: follower.log.log_end_offset == 2)
         await writing
+
+
+async def test_s19_a_follower_without_the_space_to_truncate_leaves_at_once(tmp_path: Path) -> None:
+    async with brokers(tmp_path, 2) as (one, two):
+        old = one.lead(state_of((1, 2)))
+        await old.append(batch(b"lost"), acks=ACKS_LEADER, timeout_ms=0)
+        await until(lambda: old.log.synced_end_offset == 1)
+
+        def no_space() -> None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        disk = old.log.disk
+        disk.checkpoint, disk.reserved_bytes, disk._budget_bytes = no_space, 1 << 60, -1
+        second = state_of((1, 2), leader=2, leader_epoch=2, partition_epoch=1)
+        leader = two.lead(second, min_in_sync_replicas=1)
+        await leader.append(batch(b"new"), acks=ACKS_LEADER, timeout_ms=0)
+        one.follow(two, second)
+        await until(lambda: leader in two.wanting)
+        assert ((2, 20),) == leader.wanted_in_sync_change().in_sync_replicas
 
 
 async def test_l1_a_follower_with_space_again_continues_without_an_answer_for_its_partition(
