@@ -1,4 +1,4 @@
-"""Hands this broker's leaderships to other in-sync replicas: before it stops, and when its clients wait for too long.
+"""Hands this broker's leaderships to other in-sync replicas: before it stops, when clients wait, or a disk is full.
 
 First, partitions that another replica can lead refuse writes, and writes in progress are answered. Then the controller
 elects the others. So the next leader has all acknowledged records, also with acks=1, and no outcome is unknown. The
@@ -6,7 +6,7 @@ wait is bounded, since an in-sync replica may be silent. Partitions without anot
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from broker.controller.heartbeats import Heartbeats
@@ -49,29 +49,40 @@ class LeadershipHandover:
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _quiesce(self) -> list[Replica]:
-        """Refuse writes where others can lead; return these replicas when the in-sync ones have all earlier writes."""
+    async def _quiesce(self) -> None:
+        """Refuse writes where others can lead; return when the in-sync replicas have all earlier writes."""
+        await self._wait_until_replicated(self._reconciler.hold_writes())
+
+    async def _wait_until_replicated(self, held: Sequence[Replica]) -> None:
         loop = asyncio.get_running_loop()
-        held, until_s = self._reconciler.hold_writes(), loop.time() + HOLD_S
+        until_s = loop.time() + HOLD_S
         while any(one.is_leader and one.high_watermark < one.log.log_end_offset for one in held):
             if loop.time() > until_s:
                 self._log.warning("handing over leaderships with writes under way")
                 break
             await asyncio.sleep(POLL_S)
-        return held
 
     async def relieve(self) -> None:
-        """Have others elected while clients wait here; this broker goes on leading the partitions that they refuse."""
-        held = await self._quiesce()
+        """Have others elected while clients wait here."""
+        moved = await self.transfer({None: self._reconciler.hold_writes()})
+        self._log.warning("requests wait: leaderships handed over", partitions=moved)
+
+    async def transfer(self, by_successor: Mapping[int | None, Sequence[Replica]]) -> int:
+        """Have these brokers elected, or any for None; returns how many partitions moved. The others stay here."""
+        held = [replica for replicas in by_successor.values() for replica in replicas]
+        for replica in held:
+            replica.hold_writes()
+        await self._wait_until_replicated(held)
         try:
-            for start in range(0, len(held), MAX_CHANGES_PER_COMMAND):
-                some = [replica.key for replica in held[start : start + MAX_CHANGES_PER_COMMAND]]
-                names = tuple(PartitionName(topic_id=topic_id, partition=partition) for topic_id, partition in some)
-                request = ElectLeadersRequest(partitions=names, election="DESIGNATED")
-                await self._admin(request, timeout_s=ELECTION_TIMEOUT_S)
+            for successor, replicas in by_successor.items():
+                for start in range(0, len(replicas), MAX_CHANGES_PER_COMMAND):
+                    some = [replica.key for replica in replicas[start : start + MAX_CHANGES_PER_COMMAND]]
+                    names = tuple(PartitionName(topic_id=topic_id, partition=partition) for topic_id, partition in some)
+                    request = ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=successor)
+                    await self._admin(request, timeout_s=ELECTION_TIMEOUT_S)
         except (RefusedError, OutcomeUnknownError) as error:
             self._log.warning("leaderships not handed over", reason=error.message)
         await self._reconciler.wait_until_idle()  # else a replica about to resign would take writes again
         for replica in () if self._is_for_good else held:
             replica.resume_writes()
-        self._log.warning("requests wait: leaderships handed over", partitions=sum(not one.is_leader for one in held))
+        return sum(not replica.is_leader for replica in held)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from broker.configuration.node_config import NodeConfig
+from broker.disk_space import DiskSpace
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.metrics import Histogram
@@ -22,6 +23,7 @@ from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.storage import Storage  # noqa: TC001 - a type of the wiring, as the others here
+from metadata.topic_names import INTERNAL_TOPICS
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 4
@@ -104,9 +106,9 @@ class LogDirectories:
         self._owner_loop = OwnerLoop(loop)
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         self._opened: list[LogDirectory] = []
-        self._full: set[str] = set()
         self._storages: dict[str, Storage] = {}
         self._directories = [self._directory(str(path)) for path in config.log_directories]
+        self.space = DiskSpace(config.node_id, self._opened, machine=machine, run_retention=self.run_retention)
 
     def _directory(self, path: str) -> LogDirectory:
         flusher = Flusher(
@@ -125,6 +127,7 @@ class LogDirectories:
             flusher=flusher,
             defaults=self.defaults,
             reserved_bytes=self._config.log_dir_reserved_bytes,
+            coordinator_topics=INTERNAL_TOPICS,
             producer_id_expiration_ms=self._config.producer_id_expiration_ms,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
         )
@@ -175,7 +178,7 @@ class LogDirectories:
             now_ms = self._clock.monotonic_ms()
             for directory in self._directories:
                 directory.tick(int(now_ms))
-                self._watch_space(directory)
+            self.space.check()
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
                 checkpoint_ms = now_ms
                 for directory in self._directories:
@@ -183,21 +186,6 @@ class LogDirectories:
             if now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
                 self.run_retention()
-
-    def _watch_space(self, directory: LogDirectory) -> None:
-        """Log once when a lack of space makes writes fail, and once when it is over."""
-        if directory.is_offline:
-            return
-        try:
-            is_full = directory.free_bytes < self._config.log_dir_reserved_bytes
-        except OSError:
-            return  # the next write or sync reports the error
-        if is_full and directory.path not in self._full:
-            self._full.add(directory.path)
-            self._log.error("disk full: refusing writes", path=directory.path)
-        elif not is_full and directory.path in self._full:
-            self._full.discard(directory.path)
-            self._log.warning("disk has space again: accepting writes", path=directory.path)
 
     def run_retention(self) -> None:
         """Delete old segments now."""
@@ -208,6 +196,7 @@ class LogDirectories:
 
     async def close(self) -> None:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
+        self.space.close()
         for directory in self._opened:
             directory.close()
         self._opened.clear()
@@ -292,21 +281,15 @@ class LogDirectories:
         return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, tuple(directory.logs.values()))
 
     def reasons(self) -> list[str]:
-        """What is wrong with this broker's disks, one line each."""
-        for directory in self._directories:
-            self._watch_space(directory)
+        """What is wrong with this broker's disks, one line each; `space` knows the full ones."""
         offline = [_offline_reason(directory) for directory in self._directories if directory.is_offline]
-        full = [
-            f"log directory {path} has less than log.dir.reserved.bytes free: writes are refused until there is space"
-            for path in sorted(self._full)
-        ]
         damaged = [
             f"{log.name} on broker {self._config.node_id} is damaged from offset {log.damaged_from} on: what is intact "
             "is served, writes are refused; see `kraft log verify`"
             for log in self.logs()
             if log.damaged_from is not None
         ]
-        return offline + full + damaged
+        return offline + damaged
 
     def _on_failure(self, path: str, error: OSError) -> None:
         self._log.error("log directory offline", path=path, error=str(error))

@@ -36,6 +36,7 @@ from broker.coordination.host import HostContext
 from broker.coordination.shard import ShardContext
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.full_disk_handover import FullDiskHandover
 from broker.groups.host import GroupHost
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
@@ -133,6 +134,7 @@ class Node:
         self._add_coordinators(self._host_context(), config)
         self._cleaning = self._log_cleaning()
         self._handover = LeadershipHandover(self._reconciler, admin=self.admin)
+        self._full_disks = FullDiskHandover(self.broker_id, self._handover, self._reconciler, lambda: self.image)
         self._sequence = itertools.count()
         self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
@@ -223,6 +225,8 @@ class Node:
         self._run(self._heartbeats.run(), "heartbeats")
         self._run(self._in_sync_changes.run(), "in-sync replicas")
         self._run(self._directories.maintain(), "log maintenance")
+        self._run(self._directories.space.run(), "freeing of full disks")
+        self._run(self._full_disks.run(), "handover from full disks")
         self._run(self.groups.run(), "consumer groups")
         self._run(self.transactions.run(), "transactions")
         self._run(self.hanging_watch.run(), "hanging transactions")
@@ -243,6 +247,7 @@ class Node:
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self.condition.on_answer(answer)
+        self._full_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
             self._run(self._handover.relieve(), "relief")
 
@@ -323,6 +328,7 @@ class Node:
             session=self._session,
             clock=self._clock,
             hanging_transactions=lambda: self.hanging_watch.summary,
+            full_disks=self._directories.space.full_disks,
         )
 
     def _new_replica_context(self) -> ReplicaContext:

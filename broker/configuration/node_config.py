@@ -232,7 +232,7 @@ class NodeConfig:
 
     log_dir_reserved_bytes: int = setting(
         "log.dir.reserved.bytes", Integer(0, MAX_INT64), 64 * 2**20,
-        "Refuse writes (507) when less space than this is free, so that metadata can still be written.",
+        "Take no records when less space than this is free; the rest is for groups, transactions and metadata.",
     )
     log_retention_check_interval_ms: int = setting(
         "log.retention.check.interval.ms", Integer(100, MAX_INT64), 300_000,

@@ -8,7 +8,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from broker.health.trouble_reasons import NodeView, quorum_reasons, running_brokers, trouble_reasons
+from broker.health.trouble_reasons import (
+    NodeView,
+    full_disk_reasons,
+    known_full_disks,
+    quorum_reasons,
+    running_brokers,
+    trouble_reasons,
+)
 from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import Image, Partition, Topic
@@ -54,7 +61,8 @@ def health_of(
     `broker_defaults`: the brokers' default values of topic settings, by topic key.
     """
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
-    found = _Survey(image, troubles)
+    full_disks = known_full_disks(troubles, view)
+    found = _Survey(image, troubles, {disk.broker_id for disk in full_disks})
     for topic in sorted(image.topics.values(), key=lambda topic: topic.name):
         minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
         for index, partition in enumerate(topic.partitions):
@@ -62,6 +70,7 @@ def health_of(
     reasons = [
         *quorum_reasons(leader_id, view),
         *trouble_reasons(troubles),
+        *full_disk_reasons(full_disks),
         *found.reasons(),
         *disk_reasons,
     ]
@@ -85,6 +94,7 @@ class _Survey:
 
     image: Image
     troubles: ClusterTroubles
+    full: set[int]
     fenced: set[int] = field(init=False)
     holding: set[int] = field(default_factory=set)
     leaderless: list[NamedPartition] = field(default_factory=list)
@@ -162,9 +172,12 @@ class _Survey:
 
     def _catching_up_hint(self) -> str:
         catching_up = sorted(
-            self.behind - self.fenced - {node_id for link in self.troubles.cut_links for node_id in link}
+            self.behind - self.fenced - self.full - {node_id for link in self.troubles.cut_links for node_id in link}
         )
-        return f": brokers {catching_up} are catching up" if catching_up else ""
+        waiting = sorted((self.behind & self.full) - self.fenced)
+        return (f": brokers {catching_up} are catching up" if catching_up else "") + (
+            f"{',' if catching_up else ':'} brokers {waiting} have a full disk" if waiting else ""
+        )
 
 
 def _counted(partitions: list[NamedPartition], verb_of_one: str, verb_of_many: str) -> str:

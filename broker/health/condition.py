@@ -1,19 +1,21 @@
 """This broker's report in each heartbeat, and the controller's summary of all reports.
 
-Both are advice for operators (`cluster_health.py`); no decision depends on them. A broken link is reported after
-`LASTING_MS`, since links break at every restart and brokers notice it at different times.
+Both are advice, mostly for operators (`cluster_health.py`); no invariant depends on them. A broken link is reported
+after `LASTING_MS`, since links break at every restart and brokers notice it at different times.
 """
 
 from collections.abc import Callable, Collection
 from typing import Final
+
+from msgspec import UNSET
 
 from broker.clock import Clock
 from broker.controller.controller_session import ControllerSession
 from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
-from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, HangingTransactions
-from metadata.image import Image
+from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, FullDisk, HangingTransactions
+from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 LASTING_MS: Final = 2_000
 
@@ -31,6 +33,7 @@ class Condition:
         session: ControllerSession,
         clock: Clock,
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
+        full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
@@ -41,6 +44,7 @@ class Condition:
         self._session = session
         self._clock = clock
         self._hanging_transactions = hanging_transactions
+        self._full_disks = full_disks
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
@@ -49,12 +53,15 @@ class Condition:
     def report(self) -> BrokerReport:
         """The report for the next heartbeat."""
         relieved_ms = self._relieved_ms
+        full_disks = self._full_disks()
+        reports_disks = full_disks and self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return BrokerReport(
             linked=self._peers(linked=True)[:NAMED_MAX],
             unreached=self._peers(linked=False)[:NAMED_MAX],
             requests_wait_ms=max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
+            full_disks=full_disks if reports_disks else UNSET,
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
@@ -70,6 +77,7 @@ class Condition:
             unreached=self._peers(linked=False),
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,
+            full_disks=self._full_disks(),
         )
 
     def _peers(self, *, linked: bool) -> tuple[int, ...]:

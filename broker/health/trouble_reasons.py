@@ -3,10 +3,10 @@
 A node that other nodes reach is never to be started: it is disconnected, hangs or has no disk.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
-from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, HangingCause
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, FullDisk, HangingCause, full_disks_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,6 +20,8 @@ class NodeView:
     has_controller_session: bool = True
     troubles: ClusterTroubles = NO_TROUBLES
     """The controller's last summary; outdated without a session."""
+    full_disks: Collection[FullDisk] = ()
+    """The node's own, which it knows without a controller."""
 
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
@@ -45,6 +47,32 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
         advice = hanging_advice(first.cause, f"{first.topic}-{first.partition}", first.producer_id)
         needs_list = first.count > 1 or first.cause == HangingCause.UNFINISHED
         yield f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}"
+
+
+def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk]:
+    """The full disks of this node, and those of the others by `troubles`."""
+    others = (disk for disk in full_disks_of(troubles) if disk.broker_id != view.node_id)
+    return sorted((*view.full_disks, *others), key=lambda disk: disk.broker_id)
+
+
+def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[str]:
+    for disk in disks:
+        refused = "records, offsets of groups or transactions" if disk.refuses_coordinators else "records"
+        yield (
+            f"the disk of node {disk.broker_id} is full: log directory {disk.path} has {_size(disk.free_bytes)} free "
+            f"and takes no {refused} (log.dir.reserved.bytes): free space, or lower retention"
+        )
+        if (log := disk.unfreed) is not None:
+            others = f" and of {disk.unfreed_count - 1} more" if disk.unfreed_count > 1 else ""
+            yield (
+                f"node {disk.broker_id} can't free {_size(log.deletable_bytes)} of {log.topic}-{log.partition}{others}"
+                f": the records that must stay do not fit, their copy needs {_size(log.needed_bytes)} free in "
+                f"{disk.path}: free that much, lower retention further, or trim more"
+            )
+
+
+def _size(size_bytes: int) -> str:
+    return f"{size_bytes / 2**20:.1f} MiB"
 
 
 def hanging_advice(cause: str, partition: str, producer_id: int) -> str:

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from broker.controller.controller_session import ControllerSession
 from broker.health.condition import LASTING_MS, Condition
-from metadata.broker_reports import BrokerReport
+from metadata.broker_reports import BrokerReport, FullDisk
 
 
 class ManualClock:
@@ -36,3 +36,20 @@ def test_a_link_is_reported_once_its_state_has_lasted() -> None:
     assert BrokerReport(linked=(3,)) == after(500, 3) == after(LASTING_MS - 1, 3), "node 2 may return"
     assert BrokerReport(linked=(3,), unreached=(2,)) == after(1, 3)
     assert (2,) == condition.view().unreached
+
+
+def test_a_full_disk_is_reported_from_metadata_version_4_on_and_always_in_the_own_view() -> None:
+    disks = (FullDisk(broker_id=1, path="/data", free_bytes=0),)
+    image = SimpleNamespace(brokers={1: None}, cluster_metadata_version=3)
+    condition = Condition(
+        1,
+        voters=(1,),
+        image=lambda: image,
+        quorum=SimpleNamespace(connected_ids=frozenset()),
+        session=ControllerSession(6000),
+        clock=ManualClock(),
+        full_disks=lambda: disks,
+    )
+    assert (BrokerReport(), disks) == (condition.report(), condition.view().full_disks)
+    image.cluster_metadata_version = 4
+    assert BrokerReport(full_disks=disks) == condition.report()

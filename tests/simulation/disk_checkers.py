@@ -1,4 +1,4 @@
-"""The checkers of S19: no use of a disk after a failure, nothing but markers on a disk that is too full.
+"""The checkers of S19: no use of a disk after a failure, and a reserve that only markers and coordinators use.
 
 They read failures and free space from the simulated disk, not from the nodes under test.
 """
@@ -18,6 +18,8 @@ from wire.record_batch import iterate_batches
 NEVER_RETRIED: Final = ("pwrite", "fdatasync", "fsync_directory")
 RESERVED_BYTES: Final = 64 << 20
 """The default of `log.dir.reserved.bytes`."""
+COORDINATORS_LEAVE_BYTES: Final = 16 << 20
+COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state")
 ASKED_WITHIN_S: Final = SPACE_CHECK_MS / 1000 + 0.01
 
 
@@ -28,8 +30,8 @@ class DiskCheckers:
         self._check = check
         self._failed: dict[OsProcess, str] = {}
         """The processes that know of a failure, and the operation that failed."""
-        self._had_space_s: dict[OsProcess, float] = {}
-        """When each process last read that more than the reserve is free."""
+        self._had_space_s: dict[tuple[OsProcess, int], float] = {}
+        """When each process last read that at least so many bytes are free."""
 
     def wrappers(self) -> tuple[tuple[type, str, Callable[[Any], Any]], ...]:
         return (
@@ -63,8 +65,9 @@ class DiskCheckers:
         def free_bytes(disk: Disk, path: str) -> int:
             free: int = real(disk, path)
             os_process = CURRENT_PROCESS.get()
-            if path and os_process is not None and free >= RESERVED_BYTES:
-                self._had_space_s[os_process] = asyncio.get_running_loop().time()
+            for limit_bytes in (RESERVED_BYTES, COORDINATORS_LEAVE_BYTES):
+                if path and os_process is not None and free >= limit_bytes:
+                    self._had_space_s[os_process, limit_bytes] = asyncio.get_running_loop().time()
             return free
 
         return free_bytes
@@ -93,9 +96,11 @@ class DiskCheckers:
             raise ViolationError("S19", f"node {current_process().address} uses {log} after {failed} failed")
 
     def _may_be_written(self, log: PartitionLog) -> None:
-        """A process that writes reads the free space once a second, and stops below the reserve."""
+        """A process that writes reads the free space once a second, and stops below its part of the reserve."""
         self._has_not_failed(log)
-        ago_s = asyncio.get_running_loop().time() - self._had_space_s.get(current_process(), float("-inf"))
+        limit_bytes = COORDINATORS_LEAVE_BYTES if log.topic_name in COORDINATOR_TOPICS else RESERVED_BYTES
+        had_space_s = self._had_space_s.get((current_process(), limit_bytes), float("-inf"))
+        ago_s = asyncio.get_running_loop().time() - had_space_s
         if ago_s > ASKED_WITHIN_S:
             raise ViolationError(
                 "S19",

@@ -1,0 +1,143 @@
+"""Watches the free space of this broker's log directories, and frees what it may on a full one (S19).
+
+While a disk is full, retention runs every second, and logs give up the deletable part of their first segment too
+(`logstore/shortening.py`): one at a time, the smallest copy first, since what it frees lets larger ones fit.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from broker.event_log import logger
+from broker.machine import Machine
+from logstore.log_directory import LogDirectory
+from logstore.partition_log import PartitionLog
+from logstore.shortening import Cut, Shortening, find_cut
+from logstore.storage import TRANSIENT_ERRORS
+from metadata.bounds import MAX_MESSAGE_CHARACTERS
+from metadata.broker_reports import FullDisk, UnfreedLog
+from wire.errors import RefusedError
+
+SEARCH_PAUSE: Final = 10
+"""After a search for cuts the next one waits this many times as long, which matters with thousands of logs."""
+
+
+class DiskSpace:
+    """Used on the node's loop. `directories` are the open ones; `run_retention` deletes whole segments."""
+
+    def __init__(
+        self,
+        broker_id: int,
+        directories: Sequence[LogDirectory],
+        *,
+        machine: Machine,
+        run_retention: Callable[[], None],
+    ) -> None:
+        self._broker_id = broker_id
+        self._directories = directories
+        self._run_retention = run_retention
+        self._clock = machine.clock
+        self._executor = machine.threads(1, "log-shortening")
+        self._log = logger()
+        self._full: dict[LogDirectory, list[UnfreedLog]] = {}
+        """The full directories, with the logs whose copy did not fit, the smallest first."""
+        self._is_due = asyncio.Event()
+
+    def check(self) -> None:
+        """Read the free space, and have `run` free some if a disk is full; call it once a second."""
+        if self.full_disks():
+            self._is_due.set()
+
+    def full_disks(self) -> tuple[FullDisk, ...]:
+        """The directories that are full now. Logs once when one gets full, and once when that is over."""
+        return tuple(disk for directory in self._directories if (disk := self._full_disk(directory)) is not None)
+
+    def _full_disk(self, directory: LogDirectory) -> FullDisk | None:
+        try:
+            shortage = None if directory.is_offline else directory.shortage()
+        except OSError:
+            return None  # the next write or sync reports the error
+        if shortage is None:
+            if self._full.pop(directory, None) is not None and not directory.is_offline:
+                self._log.warning("disk has space again: accepting writes", path=directory.path)
+            return None
+        if directory not in self._full:
+            self._log.error("disk full: refusing writes", path=directory.path, free_bytes=shortage.free_bytes)
+        unfreed = self._full.setdefault(directory, [])
+        return FullDisk(
+            broker_id=self._broker_id,
+            path=reported_path(directory.path),
+            free_bytes=shortage.free_bytes,
+            refuses_coordinators=shortage.refuses_coordinators,
+            unfreed_count=len(unfreed),
+            unfreed=unfreed[0] if unfreed else None,
+        )
+
+    async def run(self) -> None:
+        """Free space on full disks until cancelled."""
+        while True:
+            await self._is_due.wait()
+            self._is_due.clear()
+            began_ms, full = self._clock.monotonic_ms(), list(self._full)
+            self._run_retention()
+            found = [(directory, await self._shortenable(directory)) for directory in full]
+            search_s = (self._clock.monotonic_ms() - began_ms) / 1000
+            for directory, logs in found:
+                unfreed = [unfit for log in logs if (unfit := await self._free(log, directory)) is not None]
+                if directory in self._full:
+                    self._full[directory] = unfreed
+            await asyncio.sleep(SEARCH_PAUSE * search_s)
+
+    def close(self) -> None:
+        """Wait for the current step of a copy; cancel `run` first."""
+        self._executor.shutdown()
+
+    async def _shortenable(self, directory: LogDirectory) -> list[PartitionLog]:
+        """The logs that have a cut, by the size of their copy."""
+        kept_bytes: dict[PartitionLog, int] = {}
+        for log in list(directory.logs.values()):
+            try:
+                if (cut := find_cut(log, self._clock.wall_ms())) is not None:
+                    kept_bytes[log] = cut.kept_bytes
+            except (RefusedError, OSError) as error:
+                self._on_failure(log, error)
+            await asyncio.sleep(0)
+        return sorted(kept_bytes, key=kept_bytes.__getitem__)
+
+    async def _free(self, log: PartitionLog, directory: LogDirectory) -> UnfreedLog | None:
+        """Shorten the log, which may have changed since the search; returns what it lacks if its copy does not fit."""
+        await asyncio.sleep(0)
+        try:
+            cut = find_cut(log, self._clock.wall_ms())
+            if cut is not None and cut.needed_bytes > directory.free_bytes:
+                return UnfreedLog(log.topic_name, log.partition, cut.freed_bytes, cut.needed_bytes)
+            if cut is not None:
+                await self._shorten(log, cut)
+        except (RefusedError, OSError) as error:
+            self._on_failure(log, error)
+        return None
+
+    async def _shorten(self, log: PartitionLog, cut: Cut) -> None:
+        shortening, loop = Shortening(log, cut), asyncio.get_running_loop()
+        try:
+            while shortening.prepare():  # noqa: ASYNC110 - each turn does a step of the work
+                await asyncio.sleep(0)
+            while shortening.is_current and await loop.run_in_executor(self._executor, shortening.copy):
+                pass
+            if shortening.replace():
+                self._log.info("segment shortened", log=log.name, freed_bytes=cut.freed_bytes, offset=cut.offset)
+        finally:
+            discarded = loop.run_in_executor(self._executor, shortening.discard)  # after a step that still runs
+        await discarded
+
+    def _on_failure(self, log: PartitionLog, error: RefusedError | OSError) -> None:
+        """The next round tries again, unless the disk has failed. A file may be gone with its segment or topic."""
+        if isinstance(error, RefusedError | FileNotFoundError) or error.errno in TRANSIENT_ERRORS:
+            self._log.warning("segment not shortened", log=log.name, reason=str(error))
+        else:
+            log.disk.fail(error)
+
+
+def reported_path(path: str) -> str:
+    """The path as a heartbeat can carry it: a file name need not be UTF-8."""
+    return path.encode(errors="replace").decode()[:MAX_MESSAGE_CHARACTERS]

@@ -1,0 +1,72 @@
+"""Hands the partitions on this broker's full disks to in-sync replicas that have space (S19).
+
+It acts on the controller's summary, so the controller knows of the full disk and does not give the partitions back.
+A partition stays if all its in-sync replicas are full. A broker with one full log directory counts as full, since
+other brokers do not know in which of its directories a partition is.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from broker.disk_space import reported_path
+from broker.event_log import logger
+from broker.leadership_handover import LeadershipHandover
+from broker.reconciler import Reconciler
+from broker.replication.replica import Replica
+from metadata.broker_reports import ClusterTroubles, FullDisk, full_disks_of
+from metadata.image import Image
+from metadata.topic_names import INTERNAL_TOPICS
+
+PAUSE_S: Final = 1.0
+
+
+class FullDiskHandover:
+    """The handover of one broker."""
+
+    def __init__(
+        self, broker_id: int, handover: LeadershipHandover, reconciler: Reconciler, image: Callable[[], Image]
+    ) -> None:
+        self._broker_id = broker_id
+        self._handover = handover
+        self._reconciler = reconciler
+        self._image = image
+        self._disks: tuple[FullDisk, ...] = ()
+        self._is_due = asyncio.Event()
+
+    def on_troubles(self, troubles: ClusterTroubles) -> None:
+        """Take the controller's summary from the answer to a heartbeat."""
+        self._disks = full_disks_of(troubles)
+        if any(disk.broker_id == self._broker_id for disk in self._disks):
+            self._is_due.set()
+
+    async def run(self) -> None:
+        """Hand partitions over until cancelled."""
+        while True:
+            await self._is_due.wait()
+            self._is_due.clear()
+            if successors := self._successors():
+                moved = await self._handover.transfer(successors)
+                logger().warning("disk full: leaderships handed over", partitions=moved)
+            await asyncio.sleep(PAUSE_S)
+
+    def _successors(self) -> dict[int | None, list[Replica]]:
+        """The partitions that this broker leads on a full disk, by the in-sync replica that would take their writes."""
+        image = self._image()
+        own = {disk.path: disk for disk in self._disks if disk.broker_id == self._broker_id}
+        in_service = {broker.broker_id for broker in image.brokers.values() if broker.in_service}
+        with_space = in_service - {disk.broker_id for disk in self._disks}
+        with_reserve = in_service - {disk.broker_id for disk in self._disks if disk.refuses_coordinators}
+        successors: dict[int | None, list[Replica]] = {}
+        for replica in self._reconciler.replicas.values():
+            disk = own.get(reported_path(replica.log.disk.path)) if replica.is_leader else None
+            state = None if disk is None else image.partition(*replica.key)
+            if disk is None or state is None:
+                continue
+            in_sync = [broker_id for broker_id in state.replicas if broker_id in state.in_sync_replicas]
+            able = [broker_id for broker_id in in_sync if broker_id in with_space]
+            if not able and disk.refuses_coordinators and replica.topic in INTERNAL_TOPICS:
+                able = [broker_id for broker_id in in_sync if broker_id in with_reserve]
+            if able:
+                successors.setdefault(able[0], []).append(replica)
+        return successors

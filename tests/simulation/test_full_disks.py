@@ -1,0 +1,132 @@
+"""Whole nodes with full disks: who leads, which writes go on, what is freed, and what health says (S19)."""
+
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from broker.replication.replica import ACKS_ALL, ACKS_LEADER, Replica
+from tests.broker.replication.brokers import batch
+from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.nemesis import TOO_LITTLE_BYTES
+from wire.errors import RefusedError
+
+PATIENT = ("replica.lag.time.max.ms=30000",)
+
+
+class Partition:
+    """Partition 0 of a running cluster; `first`, `second` and `third` are its replicas."""
+
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        self.cluster = cluster
+        self.key = (cluster.topic.topic_id, 0)
+        self.first, self.second, self.third = self.state.replicas
+
+    @property
+    def state(self):
+        return self.cluster.states()[0]
+
+    def replica(self, node_id: int) -> Replica:
+        return self.cluster.processes[node_id].node.replica(*self.key)
+
+    def fill(self, *node_ids: int, free: int | None = TOO_LITTLE_BYTES) -> None:
+        for node_id in node_ids:
+            self.cluster.machines[node_id].disk.free = free
+
+    def reasons(self, node_id: int) -> str:
+        return "\n".join(self.cluster.processes[node_id].node.health().reasons)
+
+    async def led_by(self, node_id: int, within_s: float = 3) -> None:
+        await self.cluster.until(
+            lambda: self.state.leader == node_id and self.replica(node_id).is_leader, "led", within_s
+        )
+
+    async def write(self, count: int = 1, *, acks: int = ACKS_ALL) -> None:
+        """Each write must be acknowledged within a second."""
+        leader = self.state.leader
+        self.cluster.watch.of(self.key).sent.update(range(count))
+
+        async def write() -> None:
+            for number in range(count):
+                await self.replica(leader).append(batch(b"%d" % number), acks=acks, timeout_ms=1_000)
+
+        await self.cluster.loop.create_task(write(), context=self.cluster.processes[leader].os_process.context)
+
+    def trim(self, offset: int) -> None:
+        self.cluster.watch.of(self.key).deleted_to = offset
+        self.cluster.act_as(
+            self.state.leader, lambda: self.replica(self.state.leader).log.delete_records_before(offset)
+        )
+
+
+def scenario(play: Callable[[Partition], Awaitable[None]]) -> Callable[[], None]:
+    async def live(cluster: SimulatedCluster) -> None:
+        cluster.settings += PATIENT
+        await cluster.begin()
+        await cluster.until(cluster.is_fully_replicated, "in sync", 30)
+        partition = Partition(cluster)
+        await partition.led_by(partition.first, 10)
+        await partition.write(30)
+        await play(partition)
+        cluster.heal()
+        await cluster.until(cluster.is_settled, "all in sync again", 30)
+
+    def test() -> None:
+        with simulated_cluster(1) as cluster:
+            cluster.loop.run_until_complete(live(cluster))
+
+    return test
+
+
+@scenario
+async def test_a_full_leader_hands_over_to_the_replica_with_space_and_leads_again_when_it_has_some(one: Partition):
+    one.fill(one.second)
+    await one.cluster.run_for(1)
+    await one.write(acks=ACKS_LEADER)
+    one.fill(one.first)
+    await one.led_by(one.third)
+    one.fill(one.second, free=None)
+    await one.cluster.until(lambda: one.second in one.state.in_sync_replicas, "in sync", 5)
+    await one.write()
+    assert 32 == one.replica(one.third).high_watermark
+    epoch = one.state.leader_epoch
+    await one.cluster.run_for(12)  # two rounds of the balance of leaders
+    assert epoch == one.state.leader_epoch
+    for node_id in one.cluster.node_ids:
+        assert f"the disk of node {one.first} is full: log directory " in one.reasons(node_id)
+        assert "catching up" not in one.reasons(node_id)
+    one.fill(one.first, free=None)
+    await one.led_by(one.first, 12)
+    assert "disk" not in one.reasons(one.third)
+
+
+@scenario
+async def test_if_all_are_full_the_leader_stays_and_a_full_replica_is_elected_after_it(one: Partition):
+    one.fill(*one.cluster.node_ids)
+    await one.cluster.run_for(1)
+    leader, epoch = one.state.leader, one.state.leader_epoch
+    await one.cluster.run_for(7)
+    assert (leader, epoch) == (one.state.leader, one.state.leader_epoch)
+    with pytest.raises(RefusedError, match="reads still work"):
+        await one.write()
+    one.cluster.kill(leader)
+    await one.cluster.until(lambda: one.state.leader not in (leader, -1), "another leader", 5)
+    await one.led_by(one.state.leader)
+    assert 30 == one.replica(one.state.leader).fetch_now(0, max_bytes=1 << 20).slice.next_offset
+
+
+@scenario
+async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_not_fit(one: Partition):
+    one.trim(20)
+    await one.cluster.run_for(1)
+    size_bytes = one.replica(one.first).log.size_bytes
+    one.fill(one.second)
+    one.fill(one.third, free=1 << 20)
+    await one.cluster.run_for(3)
+    assert [0, 20, 0] == [one.replica(node_id).log.segments[0].base_offset for node_id in one.state.replicas]
+    assert one.replica(one.second).log.size_bytes < size_bytes / 2
+    assert f"node {one.third} can't free 0.0 MiB of " in one.reasons(one.first)
+    assert f"node {one.second} can't free" not in one.reasons(one.first)
+    one.fill(one.third)
+    await one.cluster.until(lambda: "can't free" not in one.reasons(one.first), "freed", 3)
+    assert 20 == one.replica(one.third).log.segments[0].base_offset
+    one.cluster.cut_power(one.third)
