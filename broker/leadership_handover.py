@@ -3,11 +3,19 @@
 First, partitions that another replica can lead refuse writes, and writes in progress are answered. Then the controller
 elects the others. So the next leader has all acknowledged records, also with acks=1, and no outcome is unknown. The
 wait is bounded, since an in-sync replica may be silent. Partitions without another possible leader stay.
+
+A broker that stops while Kafka clients are connected takes these steps (decision 0011):
+
+1. Its clients pause, so that none is refused while a node still names this broker as leader or coordinator.
+2. It hands over, and waits until every broker in service has applied the elections.
+3. Its clients go on. They are refused now, and every node names the successors.
+4. It stays listed in Metadata for `GRACE_S`: clients forget a coordinator only if it refuses them.
+5. The controller fences it.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.producer_ids import Admin
@@ -16,51 +24,91 @@ from broker.event_log import logger
 from broker.reconciler import Reconciler
 from broker.replication.replica import Replica
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
+from metadata.image import Image
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import RefusedError
 
-SHUTDOWN_HANDOVER_S: Final = 5.0
+SHUTDOWN_HANDOVER_S: Final = 6.0
+"""For all steps of a stop together."""
 HOLD_S: Final = 1.0
+PAUSE_S: Final = 2.0
+"""Clients wait at most this long, since the controller or another broker may be slow or gone."""
+GRACE_S: Final = 1.0
+"""Twice the 0.5 s after which librdkafka repeats a request to a group's coordinator."""
 POLL_S: Final = 0.02
 ELECTION_TIMEOUT_S: Final = 10.0
+
+
+class Clients(Protocol):
+    """The Kafka clients of this broker. HTTP clients need no care: nodes forward their requests."""
+
+    def pause(self) -> None:
+        """Handle no request and send no answer until `resume`."""
+
+    def resume(self) -> None: ...
+
+    def are_connected(self) -> bool: ...
 
 
 class LeadershipHandover:
     """The handover of one broker."""
 
-    def __init__(self, reconciler: Reconciler, *, admin: Admin) -> None:
+    def __init__(self, reconciler: Reconciler, *, admin: Admin, image: Callable[[], Image]) -> None:
+        self.clients: Clients | None = None
         self._reconciler = reconciler
         self._admin = admin
+        self._image = image
         self._is_for_good = False
         self._log = logger()
 
     async def before_stop(self, heartbeats: Heartbeats, *, controller_id: Callable[[], int | None]) -> None:
-        """Refuse writes that another broker could take, and let the controller elect the others, for a while."""
+        """Take the steps of a stop; gives up after `SHUTDOWN_HANDOVER_S`, and when the quorum has no leader."""
         self._is_for_good = True
+        began_s = asyncio.get_running_loop().time()
+
+        def is_over() -> bool:
+            return heartbeats.may_shut_down.is_set() or controller_id() is None
+
+        clients = self.clients
+        if clients is not None and clients.are_connected() and self._reconciler.hold_writes():
+            clients.pause()
+            try:
+                await self._move_leaderships(heartbeats, controller_id, deadline_s=began_s + PAUSE_S)
+            finally:
+                clients.resume()
+            grace_deadline_s = asyncio.get_running_loop().time() + GRACE_S
+            await _until(lambda: is_over() or not clients.are_connected(), grace_deadline_s)
+        else:
+            await self._quiesce()
+        heartbeats.request_shutdown(delays_fence=False)
+        await _until(is_over, began_s + SHUTDOWN_HANDOVER_S)
+        if not heartbeats.may_shut_down.is_set():
+            self._log.warning("stopping before the controller has moved all leaderships", controller=controller_id())
+
+    async def _move_leaderships(
+        self, heartbeats: Heartbeats, controller_id: Callable[[], int | None], *, deadline_s: float
+    ) -> None:
+        """Return when this broker and all brokers in service name the new leaders."""
         await self._quiesce()
-        heartbeats.request_shutdown()
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + SHUTDOWN_HANDOVER_S
-        while not heartbeats.may_shut_down.is_set():
-            if controller_id() is None or loop.time() > until_s:
-                self._log.warning(
-                    "stopping before the controller has moved all leaderships", controller=controller_id()
-                )
-                return
-            await asyncio.sleep(POLL_S)
+        heartbeats.request_shutdown(delays_fence=True)
+        await _until(lambda: controller_id() is None or not self._reconciler.hold_writes(), deadline_s)
+        index = self._image().applied_index
+        await _until(
+            lambda: controller_id() is None or heartbeats.may_shut_down.is_set() or heartbeats.applied_by_all >= index,
+            deadline_s,
+        )
 
     async def _quiesce(self) -> None:
         """Refuse writes where others can lead; return when the in-sync replicas have all earlier writes."""
         await self._wait_until_replicated(self._reconciler.hold_writes())
 
     async def _wait_until_replicated(self, held: Sequence[Replica]) -> None:
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + HOLD_S
-        while any(one.is_leader and one.high_watermark < one.log.log_end_offset for one in held):
-            if loop.time() > until_s:
-                self._log.warning("handing over leaderships with writes under way")
-                break
-            await asyncio.sleep(POLL_S)
+        def is_replicated() -> bool:
+            return not any(one.is_leader and one.high_watermark < one.log.log_end_offset for one in held)
+
+        await _until(is_replicated, asyncio.get_running_loop().time() + HOLD_S)
+        if not is_replicated():
+            self._log.warning("handing over leaderships with writes under way")
 
     async def relieve(self) -> None:
         """Have others elected while clients wait here."""
@@ -86,3 +134,8 @@ class LeadershipHandover:
         for replica in () if self._is_for_good else held:
             replica.resume_writes()
         return sum(not replica.is_leader for replica in held)
+
+
+async def _until(condition: Callable[[], bool], deadline_s: float) -> None:
+    while not condition() and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - no event announces it
+        await asyncio.sleep(POLL_S)

@@ -133,8 +133,8 @@ class Node:
         self._replica_context = self._new_replica_context()
         self._add_coordinators(self._host_context(), config)
         self._cleaning = self._log_cleaning()
-        self._handover = LeadershipHandover(self._reconciler, admin=self.admin)
-        self._full_disks = FullDiskHandover(self.broker_id, self._handover, self._reconciler, lambda: self.image)
+        self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
+        self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
         self._sequence = itertools.count()
         self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
@@ -220,6 +220,7 @@ class Node:
             on_answer=self._on_heartbeat_answer,
             on_silence=self._reconciler.fail_writers,
         )
+        self._cluster_image.observe(self._heartbeats.on_image_change)
         self._heartbeats.report_lost("DAMAGED", self._directories.damaged_partitions())
         self._heartbeats.report_lost("MISSING", self._directories.vanished_partitions())
         self._run(self._heartbeats.run(), "heartbeats")
@@ -241,7 +242,7 @@ class Node:
         """
         self.is_draining = True
         if self._heartbeats is not None and self.broker_epoch is not None:
-            await self._handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
+            await self.handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
         self.groups.resign()
         self.transactions.resign()
 
@@ -249,7 +250,7 @@ class Node:
         self.condition.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
-            self._run(self._handover.relieve(), "relief")
+            self._run(self.handover.relieve(), "relief")
 
     async def stop(self) -> None:
         """Stop all tasks, sync and close the logs; also after a failed start."""

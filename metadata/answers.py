@@ -55,6 +55,8 @@ class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
     """The broker's clients wait, so it must hand its leaderships over (`metadata.relief`); True in one answer only."""
     relieved_ms_ago: bounds.MillisecondsField | None = None
     """Time since any broker last got `may_hand_over`; None after `relief.PAUSE_MS`."""
+    applied_by_all: bounds.LogIndexField = 0
+    """For a broker that delays its fence: the index that every broker in service has reported as applied."""
 
 
 class PartitionRefusal(Struct, frozen=True, kw_only=True):

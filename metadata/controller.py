@@ -62,6 +62,7 @@ class Session:
     applied_index: int
     wants_fence: bool
     wants_shutdown: bool
+    delays_fence: bool
     reported_lost_replicas: bool
     report: BrokerReport | None
 
@@ -151,6 +152,7 @@ class Controller:
             applied_index=heartbeat.applied_index,
             wants_fence=heartbeat.wants_fence,
             wants_shutdown=heartbeat.wants_shutdown,
+            delays_fence=heartbeat.delays_fence,
             reported_lost_replicas=heartbeat.reported_lost_replicas,
             report=heartbeat.report,
         )
@@ -163,7 +165,12 @@ class Controller:
             should_shut_down=broker.fenced and heartbeat.wants_shutdown,
             may_hand_over=may_hand_over,
             relieved_ms_ago=self._relief.ms_ago(now_ms),
+            applied_by_all=self._applied_by_all(image) if heartbeat.delays_fence else 0,
         )
+
+    def _applied_by_all(self, image: Image) -> int:
+        sessions = [self._session(broker) for broker in image.brokers.values() if broker.in_service]
+        return min((0 if session is None else session.applied_index for session in sessions), default=0)
 
     def troubles(self, image: Image, now_ms: int, *, controller_id: int) -> ClusterTroubles:
         """The problems of brokers that the image does not show; `controller_id` is this node."""
@@ -261,7 +268,7 @@ class Controller:
             session = self._session(broker)
             silent = now_ms - self._last_heartbeat_ms(broker, session) > self._settings.session_timeout_ms
             wants_fence = session is not None and session.wants_fence
-            if silent or wants_fence or (broker.in_controlled_shutdown and _has_handed_over(image, broker.broker_id)):
+            if silent or wants_fence or (broker.in_controlled_shutdown and _may_leave(image, broker, session)):
                 yield FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch)
             elif session is not None and session.wants_shutdown and not broker.in_controlled_shutdown:
                 yield BeginControlledShutdown(broker_id=broker.broker_id, broker_epoch=broker.epoch)
@@ -356,11 +363,13 @@ def _brokers_after(brokers: Mapping[int, Broker], commands: list[Command]) -> Ma
     return after
 
 
-def _has_handed_over(image: Image, broker_id: int) -> bool:
-    """Whether the broker leads no partition that another in-sync broker could lead."""
+def _may_leave(image: Image, broker: Broker, session: Session | None) -> bool:
+    """Whether a stopping broker leads no partition that another could lead, and has sent its clients to the others."""
     able = {b.broker_id for b in image.brokers.values() if b.in_service}
+    if able and session is not None and session.delays_fence:
+        return False
     return not any(
-        partition.leader == broker_id and not able.isdisjoint(partition.in_sync_replicas)
+        partition.leader == broker.broker_id and not able.isdisjoint(partition.in_sync_replicas)
         for topic in image.topics.values()
         for partition in topic.partitions
     )

@@ -143,6 +143,8 @@ class Heartbeat(_Request, frozen=True, kw_only=True):
     reported_lost_replicas: bool = False
     report: BrokerReport | None = None
     """None from a broker of version 1."""
+    delays_fence: bool = False
+    """With `wants_shutdown`: it still sends its clients to the new leaders. Older controllers skip this."""
 
 
 class LostReplicasRequest(_Request, frozen=True, kw_only=True):

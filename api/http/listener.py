@@ -234,7 +234,7 @@ class HttpListener:
             return
         self._server.close()
         self._app[CONTEXT].drain()
-        await asyncio.sleep(min(timeout_s, self._settings.drain_kept_s))  # sleeps: no node confirms new metadata
+        await asyncio.sleep(min(timeout_s, self._settings.drain_kept_s))  # sleeps: nothing announces such a request
         self._connections.pre_shutdown()
         await self._connections.shutdown(timeout_s)
 

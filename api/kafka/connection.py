@@ -92,6 +92,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._context = context
         self._settings: KafkaSettings = context.settings
         self._account = context.bytes_in_flight
+        self._client_pause = context.client_pause
         self._counts = context.node.counts
         self._on_answered = self._counts.on_answer
         self._on_open = on_open
@@ -244,7 +245,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
             and self._outgoing.queued_bytes < settings.write_buffer_bytes
             and self._transport is not None
             and self._context.is_serving
+            and not (self._client_pause.is_on and self._joins_pause())
         )
+
+    @property
+    def is_client(self) -> bool:
+        return not self._has_follower and not self.identity.is_node
+
+    def _joins_pause(self) -> bool:
+        if self.is_client:
+            self._client_pause.call_at_end(self._write_answers)
+        return self.is_client
 
     def _handle_series(self, out: list[Buffer]) -> bool:
         """Handle the next requests together if they are repeated produces for one partition; returns whether so."""
@@ -374,6 +385,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _write_answers(self) -> None:
         """Write the answers that are complete now, up to the next pending one."""
         self._answers_soon = False
+        if self._client_pause.is_on and self._joins_pause():
+            return
         out: list[Buffer] = []
         while self._pending:
             pending = self._pending[0]

@@ -9,7 +9,9 @@ from uuid import UUID
 
 from api.connection_count import ConnectionCount
 from api.kafka.flow.bytes_in_flight import BytesInFlight
+from api.kafka.flow.client_pause import ClientPause
 from api.kafka.flow.record_checks import RecordChecks
+from api.kafka.flow.stalled_producers import StalledProducers
 from api.kafka.flow.throttle import Throttle
 from api.kafka.led_replicas import LedReplicas
 from api.kafka.settings import KafkaSettings
@@ -29,6 +31,7 @@ from broker.event_log import logger
 from broker.fetch_sessions import EPOCH_MAX, FetchSessions
 from broker.groups.host import GroupHost
 from broker.health.condition import Condition
+from broker.leadership_handover import LeadershipHandover
 from broker.log_directories import DirectoryState
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
@@ -71,6 +74,7 @@ class KafkaNode(Protocol):
     quota_usage: QuotaUsage
     counts: BrokerCounts
     condition: Condition
+    handover: LeadershipHandover
     replication_tls: ssl.SSLContext | None
     machine: Machine
 
@@ -143,6 +147,8 @@ class KafkaContext:
         self.login_bytes = 0
         """What clients have sent before the end of their login, and what is not handled yet."""
         self.written_topics = AllowedTopics(node.authorizer)
+        self.stalled_producers = StalledProducers(node.transactions, image=lambda: node.image)
+        self.client_pause = node.handover.clients = ClientPause()
         self.is_serving = False
         self.is_draining = False
         self._when_serving: list[Callable[[], None]] = []
@@ -225,6 +231,9 @@ class Caller(Protocol):
 
     @property
     def identity(self) -> Identity: ...
+
+    def drain(self) -> None:
+        """Send the pending answers, then close the connection."""
 
     def serve_follower(self) -> None:
         """Mark the connection as a follower's: its answers do not wait for memory that consumers hold."""

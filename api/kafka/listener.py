@@ -48,6 +48,7 @@ class KafkaListener:
         self._server: asyncio.Server | None = None
         self._check: asyncio.TimerHandle | None = None
         context.node.counts.connections[address.name] = lambda: self.connections
+        context.client_pause.add_listener(self._has_clients)
 
     @property
     def port(self) -> int:
@@ -59,6 +60,9 @@ class KafkaListener:
     @property
     def connections(self) -> int:
         return len(self._connections)
+
+    def _has_clients(self) -> bool:
+        return any(isinstance(one, KafkaConnection) and one.is_client for one in self._connections)
 
     async def start(self) -> None:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""

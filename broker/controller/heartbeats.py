@@ -19,6 +19,7 @@ from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata.answers import HeartbeatAnswer, PartitionsChanged, RegistrationAnswer
 from metadata.broker_reports import BrokerReport
+from metadata.delta import Delta
 from metadata.image import Image
 from metadata.requests import Heartbeat, LostReplicasRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
@@ -73,11 +74,13 @@ class Heartbeats:
         self._on_silence = on_silence
         self._soon = asyncio.Event()
         self._unreported: list[tuple[Loss, tuple[UUID, int]]] = []
-        self._wants_shutdown = False
+        self._wants_shutdown = self._delays_fence = False
         self._is_silent = False
         self._log = logger()
         self.broker_epoch: int | None = None
         self.may_shut_down = asyncio.Event()
+        self.applied_by_all = 0
+        """While this broker delays its fence: the index of the log that every broker in service has applied."""
         quorum.on_role_change(self._on_role_change)
 
     async def run(self) -> None:
@@ -114,10 +117,18 @@ class Heartbeats:
         """Whether the controller has processed all reports of this replica."""
         return (loss, replica) not in self._unreported
 
-    def request_shutdown(self) -> None:
-        """Ask the controller to move this broker's leaderships; sets `may_shut_down` when none is left."""
-        self._wants_shutdown = True
+    def request_shutdown(self, *, delays_fence: bool) -> None:
+        """Ask the controller to move this broker's leaderships and then to fence it, which sets `may_shut_down`.
+
+        `delays_fence`: the broker stays listed for clients until it asks again without the delay.
+        """
+        self._wants_shutdown, self._delays_fence = True, delays_fence
         self._soon.set()
+
+    def on_image_change(self, image: Image, _: Delta) -> None:
+        """Report at once what this broker has applied while a stopping one waits for that."""
+        if any(one.in_controlled_shutdown and not one.fenced for one in image.brokers.values()):
+            self._soon.set()
 
     async def _register(self) -> None:
         answer = await self._link.ask(self._registration, timeout_s=REGISTRATION_TIMEOUT_S)
@@ -168,6 +179,7 @@ class Heartbeats:
             applied_index=self._quorum.last_applied,
             wants_fence=self._has_no_disk(),
             wants_shutdown=self._wants_shutdown,
+            delays_fence=self._delays_fence,
             reported_lost_replicas=True,
             report=self._report(),
         )
@@ -177,6 +189,7 @@ class Heartbeats:
         is_applied = answer.index <= self._quorum.last_applied
         self._session.on_answer(sent_ms=1000 * sent_s, is_certain=answer.is_certain, is_applied=is_applied)
         self._on_answer(answer)
+        self.applied_by_all = answer.applied_by_all
         if self._wants_shutdown and answer.should_shut_down:
             self.may_shut_down.set()
         elif self._wants_shutdown or not answer.is_caught_up:

@@ -134,10 +134,10 @@ def test_a_version_without_reports_reads_heartbeats_and_answers_of_this_one(worl
     """They carry more than it knows, and it skips that."""
     heartbeat = Heartbeat(broker_id=1, broker_epoch=3, applied_index=4, report=without(2))
     sent = msgpack.unpackb(codec.encode_request(Envelope(request=heartbeat))[1:])
-    assert {"report"} == sent["request"].keys() - _KNOWN_OF_HEARTBEATS
+    assert {"report", "delays_fence"} == sent["request"].keys() - _KNOWN_OF_HEARTBEATS
     answer = HeartbeatAnswer(index=1, is_caught_up=True, is_fenced=False, should_shut_down=False)
     fields = msgpack.unpackb(codec.encode_answer(answer)[1:])
-    assert {"troubles", "may_hand_over", "relieved_ms_ago"} == fields.keys() - _KNOWN_OF_ANSWERS
+    assert {"troubles", "may_hand_over", "relieved_ms_ago", "applied_by_all"} == fields.keys() - _KNOWN_OF_ANSWERS
     del sent["request"]["report"]
     again = codec.decode_request(b"\x01" + msgspec.msgpack.encode(sent)).request
     assert isinstance(again, Heartbeat)

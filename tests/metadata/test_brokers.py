@@ -273,6 +273,29 @@ def test_a_stopping_broker_hands_over_before_it_may_stop(world):
     assert [1, 2] == world.leaders("t")
 
 
+def test_a_stopping_broker_may_delay_its_fence_and_learns_what_the_others_have_applied(world):
+    world.ask(CreateTopicRequest(name="t", replicas_assignments=((1, 2),)))
+    world.beat(1, wants_shutdown=True, delays_fence=True)
+    world.tick()
+    world.tick()
+    assert ([2], False) == (world.leaders("t"), world.image.brokers[1].fenced)
+    world.beat(2)
+    assert world.beat(1, wants_shutdown=True, delays_fence=True).applied_by_all < world.image.applied_index
+    world.beat(3)
+    assert world.image.applied_index == world.beat(1, wants_shutdown=True, delays_fence=True).applied_by_all
+    world.beat(1, wants_shutdown=True)
+    world.tick()
+    assert world.image.brokers[1].fenced
+
+
+def test_no_fence_is_delayed_when_all_brokers_stop(world):
+    for broker_id in (1, 2, 3):
+        world.beat(broker_id, wants_shutdown=True, delays_fence=True)
+    world.tick()
+    world.tick()
+    assert all(broker.fenced for broker in world.image.brokers.values())
+
+
 def test_a_fenced_broker_may_stop_at_once(world):
     world.register(3, incarnation=2)
     assert world.beat(3, wants_shutdown=True).should_shut_down

@@ -6,7 +6,7 @@
 import asyncio
 from typing import Final
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller, KafkaNode, is_librdkafka
 from api.kafka.transactions.client_checks import check_usable, known_code
 from broker.groups.host import OFFSETS_TOPIC
 from broker.producer import Producer
@@ -34,6 +34,8 @@ async def _add(caller: Caller, version: int, request: AddOffsetsToTxnRequest) ->
         await node.transactions.add_partitions(AddPartitions(request.transactional_id, producer, (partition,)))
     except RefusedError as refused:
         return AddOffsetsToTxnResponse(error_code=known_code(refused, version, fenced_since=FENCED_SINCE))
+    if is_librdkafka(caller):
+        caller.listener.context.stalled_producers.on_offsets_added(request.transactional_id, partition, caller.drain)
     return AddOffsetsToTxnResponse()
 
 

@@ -1,0 +1,78 @@
+"""Wakes producers of librdkafka that wait for a group's coordinator which has left the cluster.
+
+Such a producer keeps the broker that coordinates a group until a TxnOffsetCommit fails there. Since 2.10 it also ends
+the thread of a broker that Metadata no longer lists. If that comes first, the next `send_offsets_to_transaction` sends
+AddOffsetsToTxn and then waits for that broker, without a timeout, until any of the producer's connections opens or
+closes (`rd_kafka_coord_req_fsm` in rdkafka_coord.c). So the coordinator of the transaction closes its connection if the
+transaction stays open and the group has moved since the producer's last offsets. A producer that was only slow
+connects again; that happens at most once for each move of the group.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from broker.event_log import logger
+from broker.transactions.host import TransactionHost
+from broker.transactions.transaction import State, TransactionPartition
+from metadata.image import Image
+from wire.errors import RefusedError
+
+STALLED_S: Final = 2.0
+"""librdkafka repeats a refused TxnOffsetCommit after 0.5 s."""
+PRODUCERS_MAX: Final = 10_000
+FIRST_LEADER_EPOCH: Final = 0
+
+
+@dataclass(slots=True)
+class _Offsets:
+    """The offsets that a producer last added for one partition of the offsets topic."""
+
+    leader_epoch: int
+    check: asyncio.TimerHandle
+
+
+class StalledProducers:
+    """Those of one node."""
+
+    def __init__(self, transactions: TransactionHost, image: Callable[[], Image]) -> None:
+        self._transactions = transactions
+        self._image = image
+        self._latest = OrderedDict[int, _Offsets]()
+        """By a hash, since an id may have 32 KiB; the most recent come last."""
+
+    def on_offsets_added(self, transactional_id: str, offsets: TransactionPartition, close: Callable[[], None]) -> None:
+        """Watch the transaction until it ends; `close` closes the producer's connection."""
+        key, loop = hash((transactional_id, offsets)), asyncio.get_running_loop()
+        known_epoch = FIRST_LEADER_EPOCH
+        if (earlier := self._latest.pop(key, None)) is not None:
+            earlier.check.cancel()
+            known_epoch = earlier.leader_epoch
+        elif len(self._latest) >= PRODUCERS_MAX:
+            self._latest.popitem(last=False)[1].check.cancel()
+
+        def check() -> None:
+            latest.check.cancel()  # releases the id and the connection
+            if not self._is_ongoing(transactional_id):
+                return
+            latest.leader_epoch = self._leader_epoch(offsets)
+            if latest.leader_epoch == known_epoch:
+                latest.check = loop.call_later(STALLED_S, check)
+                return
+            reason = "its producer may wait for a former coordinator of its group"
+            logger(api="kafka").info("connection closed", transactional_id=transactional_id, reason=reason)
+            close()
+
+        latest = self._latest[key] = _Offsets(self._leader_epoch(offsets), loop.call_later(STALLED_S, check))
+
+    def _is_ongoing(self, transactional_id: str) -> bool:
+        try:
+            return self._transactions.describe(transactional_id).state is State.ONGOING
+        except RefusedError:
+            return False
+
+    def _leader_epoch(self, offsets: TransactionPartition) -> int:
+        state = self._image().partition(offsets.topic_id, offsets.partition)
+        return FIRST_LEADER_EPOCH if state is None else state.leader_epoch
