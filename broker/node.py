@@ -100,7 +100,9 @@ class Node:
         self.counts = BrokerCounts()
         self.traffic = TrafficHistory(self.counts, self._clock, existing_topics=lambda: self.image.topic_ids)
         self.passwords = Passwords(lambda: self.image.access, threads=machine.threads)
-        self.tokens = tokens_for(config.tokens, clock=self._clock, threads=machine.threads)
+        self.tokens = tokens_for(
+            config.tokens, clock=self._clock, threads=machine.threads, metadata_version=self._metadata_version
+        )
         self._controller = self._new_controller()
         self._link = ControllerLink(
             self.quorum, broker_id=self.broker_id, image=lambda: self.image, handle_here=self._controller.handle
@@ -294,6 +296,11 @@ class Node:
         if self._heartbeats is not None:
             states = ((key, self.image.partition(*key)) for key in partitions)
             self._heartbeats.report_lost("MISSING", [key for key, state in states if state and len(state.replicas) > 1])
+
+    def _metadata_version(self) -> int | None:
+        """The cluster's; None until the image has this start, since an older image may be from before an upgrade."""
+        mine = self.image.brokers.get(self.broker_id)
+        return self.image.cluster_metadata_version if mine is not None and mine.epoch == self.broker_epoch else None
 
     def _epoch_in_service(self, broker_id: int) -> int | None:
         broker = self.image.brokers.get(broker_id)

@@ -4,6 +4,7 @@ from typing import Any, Final
 
 import click
 
+from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -35,7 +36,7 @@ def upgrade() -> None:
     """Raise the cluster's metadata version, which allows the features of the new release, such as transactions.
 
     Do this when all nodes run the new release and you are content with it: there is no way back, since the release
-    before cannot read the new metadata. Clients notice nothing.
+    before cannot read the new metadata. Clients notice nothing, unless it warns of their tokens.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -43,6 +44,7 @@ def upgrade() -> None:
     if found["older_broker_ids"]:
         raise Failure(f"{_older_text(found)}: upgrade and restart first", ExitCode.CONFLICT)
     if found["version"] < found["latest_version"]:
+        _warn_of_tokens(client, found["version"])
         invocation.confirm(
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
             "There is no way back to the release before."
@@ -50,6 +52,23 @@ def upgrade() -> None:
         client.send("PUT", PATH, {"version": found["latest_version"]}, repeatable=True)
         found = _read(client)
     print_document(invocation, found, [state_text(found)])
+
+
+def _warn_of_tokens(client: HttpClient, version: int) -> None:
+    """Name the nodes that will refuse tokens which they accept now."""
+    from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
+    from metadata.image import OPERATIONS_METADATA_VERSION  # noqa: PLC0415 - slow to import
+
+    for broker in list_brokers(client) if version < OPERATIONS_METADATA_VERSION else ():
+        node = f"node {broker['broker_id']}"
+        try:
+            rows = client.get_list(f"{CLUSTER}/brokers/{broker['broker_id']}/configs")
+        except Failure as failure:
+            click.echo(f"kraft: warning: can't check {AUDIENCE_KEY} of {node}: {failure.message}", err=True)
+            continue
+        values = {row["name"]: row["value"] for row in rows}
+        if values.get(KEYS_URL_KEY) and not values.get(AUDIENCE_KEY):
+            click.echo(f"kraft: warning: {node}: {WITHOUT_AUDIENCE}", err=True)
 
 
 def read_version(client: HttpClient) -> dict[str, Any] | None:

@@ -11,10 +11,16 @@ if TYPE_CHECKING:
     from broker.access.tokens import Tokens
 
 
-def tokens_for(settings: TokenSettings, *, clock: Clock, threads: Callable[[int, str], Executor]) -> "Tokens | None":
+def tokens_for(
+    settings: TokenSettings,
+    *,
+    clock: Clock,
+    threads: Callable[[int, str], Executor],
+    metadata_version: Callable[[], int | None],
+) -> "Tokens | None":
     """None if no keys for tokens are configured."""
     if not settings.keys_url:
         return None
     from broker.access.tokens import Tokens  # noqa: PLC0415 - see above
 
-    return Tokens(settings, clock=clock, threads=threads)
+    return Tokens(settings, clock=clock, threads=threads, metadata_version=metadata_version)

@@ -1,7 +1,7 @@
 """Checks signed tokens (JWT, RFC 7519): those of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`.
 
 Refuses unsigned tokens, those signed with a shared secret, expired ones, and those of another issuer or for another
-audience. Imported only where `sasl.oauthbearer.jwks.endpoint.url` is set.
+audience; without an expected audience, that is every audience. Imported only where `sasl.oauthbearer.jwks.endpoint.url` is set.
 """
 
 import json
@@ -14,16 +14,23 @@ from jwt.exceptions import PyJWTError
 
 from broker.access.identity import user_principal
 from broker.access.token_keys import ALGORITHMS, SigningKey, TokenKeys
-from broker.access.token_settings import TokenSettings
+from broker.access.token_settings import ANY_AUDIENCE, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
 from broker.clock import Clock
+from broker.event_log import logger
 from metadata.access.user_names import has_control_character
+from metadata.image import OPERATIONS_METADATA_VERSION
 
 TOKEN_CHARACTERS_MAX: Final = 64 * 1024
 TIME_MAX_S: Final = 2**40
+LOGGED_AUDIENCES_MAX: Final = 20
 
 
 class TokenError(Exception):
     """The token is refused; the text says why, and holds nothing of it."""
+
+
+class UndecidedTokenError(TokenError):
+    """The node can't check the token now; it may be valid."""
 
 
 class VerifiedToken(NamedTuple):
@@ -39,9 +46,12 @@ class Tokens:
         *,
         clock: Clock,
         threads: Callable[[int, str], Executor],
+        metadata_version: Callable[[], int | None],
         read: Callable[[str], bytes] | None = None,
     ) -> None:
-        """`read` gets the key set from its URL."""
+        """`metadata_version`: the cluster's; None while the node does not know it. `read` gets the key set."""
+        self._metadata_version = metadata_version
+        self._logged_audiences: set[str] = set()
         self._settings = settings
         self._clock = clock
         self._executor = threads(1, "token-keys")
@@ -85,12 +95,25 @@ class Tokens:
         return payload
 
     def _check_parties(self, claims: dict[str, Any]) -> None:
-        audience = claims.get("aud", [])
-        audiences = audience if isinstance(audience, list) else [audience]
-        if self._settings.audiences and not any(one in audiences for one in self._settings.audiences):
-            raise TokenError("the token is for another audience")
         if self._settings.issuer and claims.get("iss") != self._settings.issuer:
             raise TokenError("the token is of another issuer")
+        audience, expected = claims.get("aud"), self._settings.audiences
+        audiences = audience if isinstance(audience, list) else [audience]
+        if not expected and audience is not None:
+            self._check_unexpected_audience(str(audience)[:200])
+        elif expected and ANY_AUDIENCE not in expected and not any(one in audiences for one in expected):
+            raise TokenError(f"the token is for another audience than {AUDIENCE_KEY}")
+
+    def _check_unexpected_audience(self, audience: str) -> None:
+        """RFC 7519, 4.1.3, refuses it. Older releases accept it, and clients must get one answer from all nodes."""
+        version = self._metadata_version()
+        if version is None:
+            raise UndecidedTokenError("this node is starting: try again soon")
+        if version >= OPERATIONS_METADATA_VERSION:
+            raise TokenError(f"the token names an audience (aud), and the cluster expects none: set {AUDIENCE_KEY}")
+        if audience not in self._logged_audiences and len(self._logged_audiences) < LOGGED_AUDIENCES_MAX:
+            self._logged_audiences.add(audience)
+            logger().warning("token accepted until the upgrade", audience=audience, reason=WITHOUT_AUDIENCE)
 
     def _lifetime_ms(self, claims: dict[str, Any]) -> int:
         now_s, skew_s = self._clock.wall_ms() / 1000, self._settings.clock_skew_s

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from broker.access.token_settings import WITHOUT_AUDIENCE
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_listeners import (
     ALL_ADDRESSES,
@@ -65,6 +66,7 @@ def assemble(
     config = _with_request_bounds(config, values)
     _check_tls(config, warnings)
     _check_reach(config, warnings)
+    _check_tokens(config, warnings)
     _check_advertised(config, settings)
     _check_ports(config)
     _check_times(config, settings)
@@ -200,6 +202,11 @@ def _check_reach(config: NodeConfig, warnings: list[str]) -> None:
     if not is_loopback(config.peer_listener[0]) and config.peer_tls is None:
         peer = format_endpoint(*config.peer_listener)
         raise ConfigError(f"the peer listener {peer} is reachable from elsewhere; set peer.ssl.*, {way_out}")
+
+
+def _check_tokens(config: NodeConfig, warnings: list[str]) -> None:
+    if config.tokens.keys_url and not config.tokens.audiences:
+        warnings.append(WITHOUT_AUDIENCE)
 
 
 def _check_advertised(config: NodeConfig, settings: Mapping[str, Setting]) -> None:

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.access.cluster_pages import SCRIPT_HEADER
-from api.http.protocol.errors import not_authenticated
+from api.http.protocol.errors import RETRIABLE, ApiError, not_authenticated
 from api.http.protocol.node_headers import CLIENT_HOST, FORWARDED
 from broker.access.audit import FailedLogin
 from broker.access.identity import ANONYMOUS, Identity, user_principal
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
     from aiohttp import web
 
-    from api.http.protocol.errors import ApiError
     from broker.node import Node
 
 BASIC: Final = 'Basic realm="kraft", charset="UTF-8"'
@@ -105,12 +104,14 @@ async def _by_password(node: Node, credentials: str, host: str) -> Login:
 
 
 async def _by_token(node: Node, token: str, host: str) -> Login:
-    from broker.access.tokens import TokenError  # noqa: PLC0415 - only nodes that accept tokens import PyJWT
+    from broker.access.tokens import TokenError, UndecidedTokenError  # noqa: PLC0415 - it imports PyJWT
 
     assert node.tokens is not None
     challenge = f'{BEARER}, error="invalid_token"'
     try:
         verified = await node.tokens.verify(token.strip())
+    except UndecidedTokenError as error:
+        raise ApiError(503, RETRIABLE, str(error)) from None
     except TokenError as error:
         node.audit.login_failed(FailedLogin(host, "HTTP", "Bearer", None, str(error)))
         raise not_authenticated(str(error), challenge) from None

@@ -42,9 +42,13 @@ async def closed(two_nodes):
 @pytest.fixture
 def tokens(closed):
     """Accepted by all nodes."""
-    settings = TokenSettings(keys_url="https://idp/keys", clock_skew_s=0)
+    settings = TokenSettings(keys_url="https://idp/keys", audiences=("kafka",), clock_skew_s=0)
     made = Tokens(
-        settings, clock=Clock(), threads=lambda count, _: ThreadPoolExecutor(count), read=Issuer(key_set(("a", RSA)))
+        settings,
+        clock=Clock(),
+        metadata_version=lambda: 4,
+        threads=lambda count, _: ThreadPoolExecutor(count),
+        read=Issuer(key_set(("a", RSA))),
     )
     for node in closed.cluster.nodes:
         node.tokens = made

@@ -12,10 +12,11 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from structlog.testing import capture_logs
 
 from broker.access.token_keys import KEY_SET_BYTES_MAX, parse_key_set, read_key_set
 from broker.access.token_settings import TokenSettings
-from broker.access.tokens import TokenError, Tokens
+from broker.access.tokens import TokenError, Tokens, UndecidedTokenError
 
 NOW_S = 1_800_000_000
 RSA = rsa.generate_private_key(65537, 2048)
@@ -74,11 +75,23 @@ def issuer():
 
 
 @pytest.fixture
-def tokens(clock, issuer):
-    settings = TokenSettings(keys_url="https://idp/keys", audiences=("x", "kafka"), issuer="https://idp")
-    made = Tokens(settings, clock=clock, threads=lambda count, _: ThreadPoolExecutor(count), read=issuer)
-    yield made
-    made.close()
+async def make_tokens(clock, issuer):
+    made = []
+
+    def make(version=4, **settings):
+        settings = TokenSettings(keys_url="https://idp/keys", **{"audiences": ("x", "kafka")} | settings)
+        threads = lambda count, _: ThreadPoolExecutor(count)  # noqa: E731 - an argument
+        made.append(Tokens(settings, clock=clock, threads=threads, metadata_version=lambda: version, read=issuer))
+        return made[-1]
+
+    yield make
+    for one in made:
+        one.close()
+
+
+@pytest.fixture
+def tokens(make_tokens):
+    return make_tokens(issuer="https://idp")
 
 
 async def refusal(tokens, text):
@@ -118,6 +131,26 @@ async def test_a_token_with_wrong_claims_is_refused(tokens, claims, reason):
     payload = {name: value for name, value in (CLAIMS | claims).items() if value is not None}
     text = jwt.PyJWS().encode(json.dumps(payload).encode(), RSA, "RS256", {"kid": "a"})
     assert reason in await refusal(tokens, text)
+
+
+@pytest.mark.parametrize("audience", ["other", ["kafka"], [], "", "*"])
+async def test_without_an_expected_audience_a_token_may_name_one_only_until_the_upgrade(make_tokens, audience):
+    text = signed(aud=audience)
+    assert "set sasl.oauthbearer.expected.audience" in await refusal(make_tokens(audiences=()), text)
+    await make_tokens(audiences=()).verify(signed(aud=None))
+    with pytest.raises(UndecidedTokenError):
+        await make_tokens(None, audiences=()).verify(text)
+    older = make_tokens(3, audiences=())
+    with capture_logs() as log:
+        await older.verify(text)
+        await older.verify(text)
+    assert [("token accepted until the upgrade", str(audience))] == [(one["event"], one["audience"]) for one in log]
+
+
+async def test_a_star_stands_for_any_audience_in_the_setting_but_not_in_a_token(make_tokens):
+    for audience in ("other", None):
+        await make_tokens(audiences=("*",)).verify(signed(aud=audience))
+    assert "another audience" in await refusal(make_tokens(), signed(aud="*"))
 
 
 async def test_a_clock_that_differs_a_little_does_no_harm(tokens):

@@ -35,9 +35,11 @@ async def client(cluster):
     return made
 
 
-def token(*, user="alice", lifetime_s=600, key=KEY):
+def token(*, user="alice", lifetime_s=600, key=KEY, **claims):
     now_s = int(time.time())
-    return jwt.encode({"sub": user, "iat": now_s, "exp": now_s + lifetime_s}, key, "ES256", {"kid": "a"}).encode()
+    return jwt.encode(
+        {"sub": user, "iat": now_s, "exp": now_s + lifetime_s, **claims}, key, "ES256", {"kid": "a"}
+    ).encode()
 
 
 def message(text, header=b"n,,"):
@@ -51,6 +53,11 @@ async def test_a_token_proves_its_user_for_its_lifetime(cluster, client):
     (connection,) = cluster.nodes[0].clients._connections
     assert "User:alice" == connection.identity.principal
     assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+
+
+async def test_a_new_cluster_refuses_the_token_of_another_application(client):
+    assert b"invalid_token" in (await authenticate(client, message(token(aud="shop")))).auth_bytes
+    assert "set sasl.oauthbearer.expected.audience" in (await authenticate(client, b"\x01")).error_message
 
 
 @pytest.mark.parametrize("header", [b"n,a=alice,", b"n,,\x01traceId=1"])
