@@ -28,6 +28,10 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
 
 CHECK_S: Final = 1.0
+HEADER_BYTES_MAX: Final = 65 * 1024
+"""Of one header. A token may have 64 KiB, since providers list all groups of its user in it."""
+HEAD_BYTES_MAX: Final = 256 * 1024
+"""Of a request head that is still incomplete."""
 
 _log: Final = logger(api="http")
 
@@ -35,7 +39,7 @@ _log: Final = logger(api="http")
 class GuardedConnection(web.RequestHandler):
     """aiohttp's connection, with a deadline for request heads, and JSON answers to invalid HTTP."""
 
-    __slots__ = ("_address", "_context", "_count", "_head_timer", "_payload", "_unsent", "batch_sample")
+    __slots__ = ("_address", "_context", "_count", "_head_bytes", "_head_timer", "_payload", "_unsent", "batch_sample")
 
     def __init__(self, server: web.Server, *, count: ConnectionCount, context: Context, **options: Any) -> None:
         super().__init__(server, **options)
@@ -43,6 +47,7 @@ class GuardedConnection(web.RequestHandler):
         self._context = context
         self._unsent: UnsentAnswers | None = None
         self._head_timer: asyncio.TimerHandle | None = None
+        self._head_bytes = 0
         self._address: str | None = None
         self._payload: Any = None
         self.batch_sample = BatchSample()
@@ -94,13 +99,21 @@ class GuardedConnection(web.RequestHandler):
                 self._payload = self._messages[-1][1]
                 if self._payload is EMPTY_PAYLOAD and not data.endswith(b"\r\n\r\n"):
                     self._await_head()  # the same bytes hold the start of another head
-        elif data and not in_body and self._head_timer is None:  # aiohttp calls this without data to resume parsing
+        elif data and not in_body:  # aiohttp calls this without data to resume parsing
+            self._head_goes_on(len(data))
+
+    def _head_goes_on(self, size: int) -> None:
+        self._head_bytes += size
+        if self._head_timer is None:
             self._await_head()
+        if self._head_bytes > HEAD_BYTES_MAX and self._current_request is None and self.transport is not None:
+            self.transport.abort()
 
     def _await_head(self) -> None:
         self._head_timer = self._loop.call_later(self._context.settings.header_deadline_s, self._head_is_late)
 
     def _head_arrived(self) -> None:
+        self._head_bytes = 0
         if self._head_timer is not None:
             self._head_timer.cancel()
             self._head_timer = None
@@ -161,6 +174,7 @@ class GuardedServer(web.Server):
             lingering_time=self._context.settings.linger_s,
             access_log=None,
             auto_decompress=False,
+            max_field_size=HEADER_BYTES_MAX,
             read_bufsize=256 * 1024,
         )
 

@@ -1,9 +1,10 @@
 """The public keys that sign tokens: a JSON Web Key Set (RFC 7517) from a file or a web server.
 
-It is read in a thread, with a limit for size and time, and kept. It is read again after
-`sasl.oauthbearer.jwks.endpoint.refresh.ms`, and when a token names an unknown key, since issuers replace their keys: at
-most once a minute for the same key, as in Kafka, and every ten seconds for all. If that fails, the keys that are known
-stay valid. Invariant: secret keys of a set are never used, so a token can't be signed with a public one.
+It is read in a thread, with a limit for size and time: for the first token, and from then on in the background every
+`sasl.oauthbearer.jwks.endpoint.refresh.ms`. A token with a known key never waits, and if a read fails, the known keys
+stay valid. A token with an unknown key waits for a read, since issuers replace their keys. Anyone can send such
+tokens, so they cause a few reads at once, then one every ten seconds.
+Invariant: secret keys of a set are never used, so a token can't be signed with a public one.
 """
 
 import asyncio
@@ -11,9 +12,9 @@ import json
 import time
 import urllib.parse
 import urllib.request
-from collections import OrderedDict
 from collections.abc import Callable
 from concurrent.futures import Executor
+from contextlib import suppress
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -34,13 +35,11 @@ KEY_TYPES: Final = ("RSA", "EC", "OKP")
 KEY_SET_BYTES_MAX: Final = 1 << 20
 READ_DEADLINE_S: Final = 5.0
 CHUNK_BYTES: Final = 64 * 1024
-STALE_WAIT_S: Final = 2.0
-"""How long a login waits for newer keys when there are older ones."""
-REFRESH_WAIT_S: Final = 10.0
+UNKNOWN_KEY_WAIT_S: Final = 10.0
 UNKNOWN_KEY_INTERVAL_MS: Final = 10_000
-SAME_KEY_INTERVAL_MS: Final = 60_000
-UNKNOWN_KEYS_MAX: Final = 16
-KEY_ID_CHARACTERS_MAX: Final = 1_000
+UNKNOWN_KEY_READS_AT_ONCE: Final = 3
+HEADERS: Final = {"User-Agent": "kraft", "Accept": "application/jwk-set+json, application/json, */*"}
+"""Some providers block Python's own name."""
 
 _log: Final = logger()
 
@@ -60,65 +59,70 @@ class TokenKeys:
         self._executor = executor
         self._read = read or read_key_set
         self._keys: tuple[SigningKey, ...] = ()
-        self._refresh_at_ms = 0.0
+        self.are_current = False
+        """Whether the last read succeeded."""
         self._backoff_ms = settings.retry_backoff_ms
         self._reading: asyncio.Task[None] | None = None
-        self._unknown: OrderedDict[str, float] = OrderedDict()
-        """When a key id was looked for, the latest last."""
+        self._next_read: asyncio.TimerHandle | None = None
+        self._paid_until_ms = float("-inf")
+        """Each read for an unknown key takes one interval of the time that passes."""
 
     async def find(self, key_id: str | None) -> SigningKey | None:
         """The key of this id; without an id, the only key."""
-        now_ms = self._clock.monotonic_ms()
-        if now_ms >= self._refresh_at_ms:
-            await self._refresh(STALE_WAIT_S if self._keys else REFRESH_WAIT_S)
-        found = self._known(key_id)
-        if found is None and self._may_look_for(key_id, now_ms):
-            await self._refresh(REFRESH_WAIT_S)
-            found = self._known(key_id)
-        return found
+        if (found := self._known(key_id)) is not None:
+            return found
+        with suppress(TimeoutError):
+            async with asyncio.timeout(UNKNOWN_KEY_WAIT_S):
+                await self._look_for(key_id)
+        return self._known(key_id)
 
-    @property
-    def are_known(self) -> bool:
-        return bool(self._keys)
+    def close(self) -> None:
+        for work in (self._reading, self._next_read):
+            if work is not None:
+                work.cancel()
 
     def _known(self, key_id: str | None) -> SigningKey | None:
         if key_id is None:
             return self._keys[0] if len(self._keys) == 1 else None
         return next((key for key in self._keys if key.key_id == key_id), None)
 
-    def _may_look_for(self, key_id: str | None, now_ms: float) -> bool:
-        if key_id is None or len(key_id) > KEY_ID_CHARACTERS_MAX or not self._keys:
+    async def _look_for(self, key_id: str | None) -> None:
+        """Wait for the read under way. It may have begun before the key was published, so one more may follow."""
+        if self._reading is not None:
+            await asyncio.wait({self._reading})
+            if self._known(key_id) is not None or not self.are_current:
+                return
+        if self._reading is not None or self._take_read():
+            await asyncio.wait({self._start_read()})
+
+    def _take_read(self) -> bool:
+        now_ms = self._clock.monotonic_ms()
+        paid_until_ms = max(self._paid_until_ms, now_ms) + UNKNOWN_KEY_INTERVAL_MS
+        if paid_until_ms > now_ms + UNKNOWN_KEY_READS_AT_ONCE * UNKNOWN_KEY_INTERVAL_MS:
             return False
-        last_ms = next(reversed(self._unknown.values()), None)
-        if last_ms is not None and now_ms < last_ms + UNKNOWN_KEY_INTERVAL_MS:
-            return False
-        if now_ms < self._unknown.get(key_id, -SAME_KEY_INTERVAL_MS) + SAME_KEY_INTERVAL_MS:
-            return False
-        self._unknown[key_id] = now_ms
-        self._unknown.move_to_end(key_id)
-        if len(self._unknown) > UNKNOWN_KEYS_MAX:
-            self._unknown.popitem(last=False)
+        self._paid_until_ms = paid_until_ms
         return True
 
-    async def _refresh(self, timeout_s: float) -> None:
-        """Read the keys, together with all who wait for them."""
+    def _start_read(self) -> asyncio.Task[None]:
+        if self._next_read is not None:
+            self._next_read.cancel()
         if self._reading is None:
             self._reading = asyncio.get_running_loop().create_task(self._read_keys(), name="token keys")
-        await asyncio.wait({self._reading}, timeout=timeout_s)
+        return self._reading
 
     async def _read_keys(self) -> None:
-        settings = self._settings
+        settings, loop = self._settings, asyncio.get_running_loop()
         try:
-            content = await asyncio.get_running_loop().run_in_executor(self._executor, self._read, settings.keys_url)
-            self._keys = parse_key_set(content)
-            self._backoff_ms = settings.retry_backoff_ms
-            self._refresh_at_ms = self._clock.monotonic_ms() + settings.refresh_ms
-        except (OSError, ValueError) as error:
+            self._keys = parse_key_set(await loop.run_in_executor(self._executor, self._read, settings.keys_url))
+        except Exception as error:  # noqa: BLE001 - whatever the provider sends, the next read must come
             _log.warning("token keys not loaded", url=settings.keys_url, reason=str(error)[:300])
-            self._refresh_at_ms = self._clock.monotonic_ms() + self._backoff_ms
+            self.are_current, wait_ms = False, self._backoff_ms
             self._backoff_ms = min(2 * self._backoff_ms, settings.retry_backoff_ms_max)
-        finally:
-            self._reading = None
+        else:
+            self.are_current, wait_ms = True, settings.refresh_ms
+            self._backoff_ms = settings.retry_backoff_ms
+        self._reading = None
+        self._next_read = loop.call_later(wait_ms / 1000, self._start_read)
 
 
 def parse_key_set(content: bytes) -> tuple[SigningKey, ...]:
@@ -160,13 +164,14 @@ def read_key_set(url: str) -> bytes:
             return _checked(file.read(KEY_SET_BYTES_MAX + 1))
     deadline_s = time.monotonic() + READ_DEADLINE_S
     handlers: list[urllib.request.BaseHandler] = [_NoRedirects()]
-    if parts.scheme == "http":  # this machine itself, which no proxy reaches
+    if parts.scheme == "http":  # a proxy could replace the keys, and would not reach this machine
         handlers.append(urllib.request.ProxyHandler({}))
     else:
         handlers.append(urllib.request.HTTPSHandler(context=public_client_context()))
+    request = urllib.request.Request(url, headers=HEADERS)  # noqa: S310 - https or http
     content = b""
     try:
-        with urllib.request.build_opener(*handlers).open(url, timeout=READ_DEADLINE_S) as answer:
+        with urllib.request.build_opener(*handlers).open(request, timeout=READ_DEADLINE_S) as answer:
             while chunk := answer.read1(CHUNK_BYTES):
                 content = _checked(content + chunk)
                 if time.monotonic() > deadline_s:

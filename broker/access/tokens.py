@@ -1,7 +1,8 @@
 """Checks signed tokens (JWT, RFC 7519): those of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`.
 
 Refuses unsigned tokens, those signed with a shared secret, expired ones, and those of another issuer or for another
-audience; without an expected audience, that is every audience. Imported only where `sasl.oauthbearer.jwks.endpoint.url` is set.
+audience; without an expected audience, that is every audience.
+Imported only where `sasl.oauthbearer.jwks.endpoint.url` is set.
 """
 
 import json
@@ -71,6 +72,7 @@ class Tokens:
         return VerifiedToken(user_principal(user), lifetime_ms)
 
     def close(self) -> None:
+        self._keys.close()
         self._executor.shutdown(wait=False, cancel_futures=True)
 
     async def _key_of(self, text: str) -> SigningKey:
@@ -81,8 +83,8 @@ class Tokens:
         if header.get("alg") not in ALGORITHMS:
             raise TokenError(f"the token is not signed with a private key: use one of {', '.join(ALGORITHMS)}")
         key = await self._keys.find(header.get("kid"))
-        if key is None and not self._keys.are_known:
-            raise TokenError("the keys that sign tokens can't be read now: try again, or ask the operator")
+        if key is None and not self._keys.are_current:
+            raise UndecidedTokenError("the keys that sign tokens can't be read now: try again, or ask the operator")
         if key is None:
             raise TokenError("the token is signed with an unknown key")
         return key

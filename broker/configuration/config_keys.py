@@ -118,7 +118,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
 _TOKENS: Final = (
     Key("sasl.oauthbearer.jwks.endpoint.url", key_set_url,
         "Where the public keys are that sign tokens for OAUTHBEARER and for `Authorization: Bearer`: `https://...` or "
-        "`file:...`. Without it there are no tokens.",
+        "`file:...`; `http://` only on this machine or with `insecure.listeners`. Without it there are no tokens.",
         part="tokens", field="keys_url", kind="url"),
     Key("sasl.oauthbearer.expected.audience", split_texts,
         "Accept only tokens for one of these audiences; `*`: for any. Without it, only tokens that name none.",
@@ -133,7 +133,7 @@ _TOKENS: Final = (
         "How far the issuer's clock may differ from this node's.",
         default=30, part="tokens", field="clock_skew_s"),
     Key("sasl.oauthbearer.jwks.endpoint.refresh.ms", Integer(1000, MAX_INT64),
-        "Interval at which the keys are read again. A token with an unknown key causes it too, at most once a minute.",
+        "Interval at which the keys are read again. A token with an unknown key causes it too.",
         default=3_600_000, part="tokens", field="refresh_ms"),
     Key("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Integer(1, MAX_INT64),
         "First wait after the keys could not be read; it doubles each time.",

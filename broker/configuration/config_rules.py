@@ -8,8 +8,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
-from broker.access.token_settings import WITHOUT_AUDIENCE
+from broker.access.token_settings import KEYS_URL_KEY, WITHOUT_AUDIENCE
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_listeners import (
     ALL_ADDRESSES,
@@ -66,7 +67,7 @@ def assemble(
     config = _with_request_bounds(config, values)
     _check_tls(config, warnings)
     _check_reach(config, warnings)
-    _check_tokens(config, warnings)
+    _check_tokens(config, settings, warnings)
     _check_advertised(config, settings)
     _check_ports(config)
     _check_times(config, settings)
@@ -204,7 +205,13 @@ def _check_reach(config: NodeConfig, warnings: list[str]) -> None:
         raise ConfigError(f"the peer listener {peer} is reachable from elsewhere; set peer.ssl.*, {way_out}")
 
 
-def _check_tokens(config: NodeConfig, warnings: list[str]) -> None:
+def _check_tokens(config: NodeConfig, settings: Mapping[str, Setting], warnings: list[str]) -> None:
+    keys = urlsplit(config.tokens.keys_url)
+    if keys.scheme == "http" and not is_loopback(keys.hostname or "") and not config.insecure_listeners:
+        raise refuse(
+            settings[KEYS_URL_KEY],
+            "others could replace the keys on their way; use https://, or accept the risk with insecure.listeners=true",
+        )
     if config.tokens.keys_url and not config.tokens.audiences:
         warnings.append(WITHOUT_AUDIENCE)
 

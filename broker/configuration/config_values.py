@@ -192,12 +192,11 @@ def voters(text: str) -> dict[int, tuple[str, int]]:
 
 
 def key_set_url(text: str) -> str:
-    """The address of the keys that sign tokens. Without encryption others could replace them on the way."""
+    """The address of the keys that sign tokens."""
     parts = urlsplit(text)
-    is_near = parts.scheme == "http" and is_loopback(parts.hostname or "")
-    if (parts.scheme == "file" and parts.path) or (parts.scheme == "https" and parts.hostname) or is_near:
+    if (parts.scheme == "file" and parts.path) or (parts.scheme in ("https", "http") and parts.hostname):
         return text
-    raise ValueError("https://host/path or file:/path; http:// only for this machine")
+    raise ValueError("https://host/path or file:/path")
 
 
 def http_url(text: str) -> str:

@@ -87,7 +87,7 @@ def test_brokers_replicate_over_the_plaintext_listener_or_else_the_first():
             ],
             ["all listeners accept the same tokens; set sasl.oauthbearer.expected.audience"],
         ),
-        (["sasl.oauthbearer.jwks.endpoint.url=http://10.0.0.1/keys"], ["http:// only for this machine"]),
+        (["sasl.oauthbearer.jwks.endpoint.url=http://10.0.0.1/keys"], ["use https://", "insecure.listeners=true"]),
     ],
 )
 def test_a_wrong_listener_setting_is_refused_with_the_fix(overrides, parts):
@@ -302,3 +302,10 @@ def test_secrets_are_never_shown(tmp_path):
     with pytest.raises(ConfigError, match="line 2: expected key=value") as caught:
         load_config(file, {}, [])
     assert "MIIE" not in str(caught.value)
+
+
+def test_keys_of_tokens_may_come_unencrypted_if_listeners_may_be_insecure():
+    keys = "sasl.oauthbearer.jwks.endpoint.url=http://keycloak:8080/certs"
+    config, warnings = load_config(None, {}, [keys, "insecure.listeners=true"])
+    assert "http://keycloak:8080/certs" == config.tokens.keys_url
+    assert ["sasl.oauthbearer.expected.audience is not set"] == [warning.partition(",")[0] for warning in warnings]

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor
 
@@ -93,6 +94,21 @@ async def test_a_token_proves_its_user(closed, tokens):
     assert 'Bearer realm="kraft", error="invalid_token"' == answer.headers["WWW-Authenticate"]
     anonymous = await closed.fetch("t", 0)
     assert anonymous.headers["WWW-Authenticate"].endswith('charset="UTF-8", Bearer realm="kraft"')
+
+
+async def test_a_token_with_many_groups_is_taken_also_for_another_node(closed, tokens):
+    token = signed(groups=[f"{number:036}" for number in range(1200)])
+    assert 60_000 < len(token) <= 64 * 1024
+    for partition in (0, 1):
+        assert 200 == (await closed.fetch("t", partition, headers={"Authorization": f"Bearer {token}"})).status
+
+
+async def test_large_headers_do_not_add_up_without_end(closed):
+    reader, writer = await asyncio.open_connection("127.0.0.1", closed.cluster.listeners[0].port)
+    writer.write(b"GET /healthz HTTP/1.1\r\n" + b"".join(b"x-%d: %b\r\n" % (n, b"x" * 60_000) for n in range(20)))
+    with contextlib.suppress(ConnectionError):
+        assert b"" == await asyncio.wait_for(reader.read(), 5), "closed long before the deadline of a head"
+    writer.close()
 
 
 # -- what outlives them -----------------------------------------------------------------------------------------------

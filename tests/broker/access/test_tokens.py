@@ -17,6 +17,7 @@ from structlog.testing import capture_logs
 from broker.access.token_keys import KEY_SET_BYTES_MAX, parse_key_set, read_key_set
 from broker.access.token_settings import TokenSettings
 from broker.access.tokens import TokenError, Tokens, UndecidedTokenError
+from tests.kraft.quorum_harness import until
 
 NOW_S = 1_800_000_000
 RSA = rsa.generate_private_key(65537, 2048)
@@ -56,12 +57,16 @@ class Issuer:
     def __init__(self, keys):
         self.keys = keys
         self.reads = 0
+        self.answers = threading.Event()
+        self.answers.set()
 
     def __call__(self, _url):
+        keys = self.keys
         self.reads += 1
-        if self.keys is None:
+        self.answers.wait(30)
+        if keys is None:
             raise OSError("unreachable")
-        return json.dumps(self.keys).encode()
+        return json.dumps(keys).encode()
 
 
 @pytest.fixture
@@ -179,37 +184,63 @@ async def test_what_is_no_token_is_refused(tokens, text):
 # -- the issuer's keys -----------------------------------------------------------------------------------------------
 
 
-async def test_a_new_key_is_looked_for_but_not_for_everyone(tokens, issuer, clock):
+async def test_all_who_come_with_a_new_key_wait_for_one_read(tokens, issuer):
     await tokens.verify(signed())
-    assert 1 == issuer.reads
-    other = rsa.generate_private_key(65537, 2048)
-    issuer.keys = key_set(("a", RSA), ("c", other))
-    assert "User:alice" == (await tokens.verify(signed(other, "c"))).principal
+    issuer.keys = key_set(("a", RSA), ("c", EC))
+    await asyncio.gather(*(tokens.verify(signed(EC, "c", "ES256")) for _ in range(10)))
     assert 2 == issuer.reads
-    for key_id in ("x", "y", "z", "x"):
-        assert "unknown key" in await refusal(tokens, signed(key_id=key_id))
-    assert 2 == issuer.reads, "other unknown keys cause no more reads"
-    clock.ms += 11_000
-    await refusal(tokens, signed(key_id="x"))
-    clock.ms += 11_000
-    await refusal(tokens, signed(key_id="x"))
-    assert 3 == issuer.reads, "the same key is looked for once a minute"
 
 
-async def test_logins_go_on_while_the_issuer_is_away_and_a_withdrawn_key_ends(tokens, issuer, clock):
-    issuer.keys, keys = None, issuer.keys
-    assert "can't be read now" in await refusal(tokens, signed())
-    assert "can't be read now" in await refusal(tokens, signed())
-    assert 1 == issuer.reads, "the next try waits"
-    issuer.keys = keys
-    clock.ms += 150
+async def test_a_key_that_is_published_during_a_read_is_found_by_the_next(tokens, issuer):
+    issuer.answers.clear()
+    first = asyncio.create_task(tokens.verify(signed()))
+    await until(lambda: issuer.reads == 1)
+    issuer.keys = key_set(("a", RSA), ("c", EC))
+    later = asyncio.gather(*(tokens.verify(signed(EC, "c", "ES256")) for _ in range(3)))
+    await asyncio.sleep(0)
+    issuer.answers.set()
+    await asyncio.gather(first, later)
+    assert 2 == issuer.reads
+
+
+async def test_unknown_keys_cause_few_reads_and_do_not_keep_a_new_one_out(tokens, issuer, clock):
     await tokens.verify(signed())
-    issuer.keys = None
-    clock.ms += 3_600_000
-    await tokens.verify(signed(exp=NOW_S + 9000))
-    issuer.keys = key_set(("b", EC))
-    clock.ms += 150
-    assert "unknown key" in await refusal(tokens, signed(exp=NOW_S + 9000))
+    assert "unknown key" in await refusal(tokens, signed(EC, "c", "ES256"))
+    issuer.keys = key_set(("c", EC))
+    await tokens.verify(signed(EC, "c", "ES256"))
+    for _ in range(3):
+        for key_id in "uvwxyz":
+            assert "unknown key" in await refusal(tokens, signed(EC, key_id, "ES256"))
+        clock.ms += 10_000
+    assert 3 + 2 == issuer.reads
+
+
+async def test_known_keys_do_not_wait_for_an_issuer_that_hangs(make_tokens, issuer):
+    tokens = make_tokens(refresh_ms=1)
+    await tokens.verify(signed())
+    issuer.answers.clear()
+    await until(lambda: issuer.reads > 1)
+    with pytest.raises(StopIteration):
+        tokens.verify(signed()).send(None)  # it ends without a single wait
+    issuer.answers.set()
+
+
+async def test_logins_go_on_while_the_issuer_is_away_and_a_withdrawn_key_ends(make_tokens, issuer):
+    tokens = make_tokens(refresh_ms=1, retry_backoff_ms=1, retry_backoff_ms_max=2)
+
+    async def publish(keys):
+        issuer.keys, reads = keys, issuer.reads
+        await until(lambda: issuer.reads > reads + 2)
+
+    issuer.keys, keys = None, issuer.keys
+    with pytest.raises(UndecidedTokenError, match="can't be read now"):
+        await tokens.verify(signed())
+    await publish(keys)
+    await tokens.verify(signed())
+    await publish(None)
+    await tokens.verify(signed())
+    await publish(key_set(("b", EC)))
+    assert "unknown key" in await refusal(tokens, signed())
 
 
 async def test_many_logins_read_the_keys_once(tokens, issuer):
@@ -229,11 +260,12 @@ def test_only_public_keys_for_signatures_count():
 
 @pytest.fixture
 def server():
-    """Serves `/keys`, a redirect to it, and one answer that is too large."""
+    """Serves `/keys`, a redirect to it, and one answer that is too large; as some providers, not to Python."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.send_response(302 if self.path == "/moved" else 200)
+            is_blocked = "python" in self.headers["User-Agent"].lower()
+            self.send_response(403 if is_blocked else 302 if self.path == "/moved" else 200)
             self.send_header("Location", "/keys")
             self.end_headers()
             self.wfile.write(b"keys" if self.path == "/keys" else b"x" * (KEY_SET_BYTES_MAX + 1))
