@@ -13,6 +13,7 @@ from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decod
 
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[^u]|\Z)")
 r"""Java refuses a `\u` without four digits. Here it stays as it is, as in `DOMAIN\user`."""
+_SECRET_KEY = re.compile(r"\.(password|secret|jaas\.config|keystore\.key|secret\.key|master\.key|registry\.url)$")
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
 _ASSIGNMENT = re.compile(r"(?P<key>(?:[^\s=:\\]|\\.)++)(?P<separator>\s*[=:]\s*|\s*)(?P<value>.*)")
 _KEY_ALONE = re.compile(r"[\w-]+(\.[\w-]+)+")
@@ -31,7 +32,13 @@ class Setting(NamedTuple):
 
 def refuse(setting: Setting, reason: str) -> ConfigError:
     """The error for an invalid setting."""
-    return ConfigError(f"{setting.key}={setting.value} ({setting.source}): {reason}")
+    return ConfigError(f"{shown(setting)}: {reason}")
+
+
+def shown(setting: Setting) -> str:
+    """The setting and its source for a message, without a value that may have a secret."""
+    is_secret = _SECRET_KEY.search(setting.key) or (setting.key.endswith(".url") and "@" in setting.value)
+    return f"{setting.key}{'' if is_secret else f'={setting.value}'} ({setting.source})"
 
 
 def read_config_file(path: Path) -> list[Setting]:

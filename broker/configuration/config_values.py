@@ -7,9 +7,10 @@ source.
 import ipaddress
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 type_of_value = Callable[[str], object]
 
@@ -17,6 +18,9 @@ _LISTENER: Final = re.compile(r"(?P<name>[A-Za-z][A-Za-z0-9_-]*)://(?P<host>\[[^
 _VOTER: Final = re.compile(r"(?P<id>\d{1,9})@(?P<host>\[[^\]]+\]|[^:/@\[\]]+):(?P<port>\d{1,5})")
 _ENDPOINT: Final = re.compile(r"(?P<host>\[[^\]]*\]|[^:/@\[\]]*):(?P<port>\d{1,5})")
 
+_WITH_LOGIN: Final = re.compile(r"(?P<scheme>\w+://)(?P<user>[^:/]*)(?::(?P<password>.*))?@(?P<place>[^@]*)")
+_AT_IN_PATH: Final = re.compile(r"\w+://([^/]*@)?[^:/@]+(:\d+)?/.*@[\w-]*(/[^@]*)?")
+"""A valid address as it is, whose last `@` is not followed by a domain or a port."""
 _ORIGIN: Final = re.compile(r"https?://(?:[a-z0-9_.-]{1,253}|\[[0-9a-f:]+\])(?::[0-9]{1,5})?")
 _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]{1,253}")
 
@@ -200,9 +204,15 @@ def key_set_url(text: str) -> str:
 
 
 def http_url(text: str) -> str:
-    parts = urlsplit(text)
-    if parts.scheme in ("http", "https") and parts.hostname and not (parts.query or parts.fragment or "," in text):
-        return text
+    """Parse an address whose user and password may have any characters; returns it with these percent-encoded."""
+    match = _WITH_LOGIN.fullmatch(text)
+    if match is not None and not _AT_IN_PATH.fullmatch(text):
+        user, password = (quote(unquote_to_bytes(match[name] or ""), safe="") for name in ("user", "password"))
+        text = f"{match['scheme']}{user}:{password}@{match['place']}" if ",http" not in text else ""
+    with suppress(ValueError):  # its text could have the password
+        parts = urlsplit(text)
+        if parts.scheme in ("http", "https") and parts.hostname and not (parts.query or parts.fragment or "," in text):
+            return text
     raise ValueError("one address, as https://host:port or https://user:password@host:port")
 
 

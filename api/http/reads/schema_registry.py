@@ -5,8 +5,9 @@ at most `KEPT_BYTES_MAX`. The node follows no redirect, and no error repeats the
 """
 
 import asyncio
+import base64
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote, urlsplit
 
 import aiohttp
 import msgspec
@@ -58,7 +59,10 @@ class SchemaRegistry:
     """A client of Confluent's schema registry API. `url` may have a user and a password; empty: there is none."""
 
     def __init__(self, url: str) -> None:
-        self._url = url.rstrip("/")
+        parts = urlsplit(url.rstrip("/"))
+        login, _, place = parts.netloc.rpartition("@")
+        self._url = parts._replace(netloc=place).geturl()
+        self._headers = {"User-Agent": "kraft"} | ({"Authorization": _basic_login(login)} if login else {})
         self._session: aiohttp.ClientSession | None = None
         self._kept: dict[int, bytes] = {}
         self._kept_bytes = 0
@@ -112,7 +116,9 @@ class SchemaRegistry:
             is_encrypted = self._url.lower().startswith("https:")
             tls = RenewedContext("schema registry", public_client_context) if is_encrypted else True
             connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
-            self._session = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar())
+            self._session = aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), headers=self._headers
+            )
         async with self._session.get(self._url + path, allow_redirects=False) as answer:
             if answer.status == 404:
                 raise ApiError(404, NOT_FOUND, f"the schema registry lacks schema {schema_id} or one that it refers to")
@@ -133,6 +139,12 @@ class SchemaRegistry:
 
 
 SCHEMA_REGISTRY: Final = web.AppKey("schema_registry", SchemaRegistry)
+
+
+def _basic_login(login: str) -> str:
+    """The header for a percent-encoded `user:password`: in Latin-1, as Confluent's registry reads it, if that fits."""
+    text = unquote(login if ":" in login else f"{login}:")
+    return "Basic " + base64.b64encode(text.encode("latin-1" if max(text) <= "\xff" else "utf-8")).decode()
 
 
 def _registry_error(problem: str) -> ApiError:

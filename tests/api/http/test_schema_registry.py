@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+from urllib.parse import quote
 
 import pytest
 from aiohttp import web
@@ -9,6 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from api.http.protocol.errors import ApiError
 from api.http.reads import schema_registry as reads
+from broker.configuration.config import ConfigError, load_config
 from cli.local.ports import free_ports
 from tests.api.http.conftest import quick
 from tests.api.http.schema_registries import schema_registry
@@ -119,3 +121,33 @@ async def test_a_registry_that_is_down_is_named():
     with pytest.raises(reads.ApiError, match="cannot be reached"):
         await client.find(42)
     await client.close()
+
+
+@pytest.mark.parametrize(
+    "password", ["ab/cd+ef==", "/ab", "12/ab", "a#b", "a?b", "a@b", "a:b,c", "[a] b", "100%", "ä", "€"]
+)
+async def test_a_password_may_have_any_character(registry, password):
+    registry.add(1, "string")
+    place = registry.url.rpartition("@")[2]
+    for written in (password, quote(password, safe="")):
+        config, _ = load_config(None, {}, [f"schema.registry.url=http://KEY:{written}@{place}"])
+        client = reads.SchemaRegistry(config.schema_registry_url)
+        await client.find(1)
+        await client.close()
+        sent = base64.b64decode(registry.requests[-1].headers["Authorization"].removeprefix("Basic "))
+        assert f"KEY:{password}" == sent.decode("utf-8" if password == "€" else "latin-1")
+
+
+@pytest.mark.parametrize("url", ["https://host/a@b", "https://host:8081/a@b/c", "https://u:p@host/a@b"])
+def test_an_at_sign_in_the_path_begins_no_host(url):
+    assert url == load_config(None, {}, [f"schema.registry.url={url}"])[0].schema_registry_url
+
+
+@pytest.mark.parametrize(
+    "url", ["u:s3cret@host", "ftp://u:s3cret@host", "http://u:s3cret@", "http://u:s3cret@h?x", "http://u:s3cret@[",
+            "http://u:s3cret@a,http://u:s3cret@b", "http://u:s3cret#host"],
+)  # fmt: skip
+def test_a_refused_address_does_not_show_its_password(url):
+    with pytest.raises(ConfigError, match="expected one address") as caught:
+        load_config(None, {}, [f"schema.registry.url={url}"])
+    assert "s3cret" not in str(caught.value)
