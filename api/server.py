@@ -7,6 +7,7 @@ port in use or a failing disk with 1, each with one line on stderr.
 
 import argparse
 import asyncio
+import contextlib
 import os
 import signal
 import sys
@@ -19,6 +20,7 @@ from kraft_bundle import compiled_modules
 
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
+from api.full_disk_exit import full_disk_message
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
@@ -109,10 +111,10 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
     try:
         serve = _serve(config, tls, identity, formation, holder, systemd=systemd, ready_line=options.ready_line)
         return asyncio.run(serve)
-    except ConfigError as error:
-        return _refuse(error, EXIT_USAGE)
-    except (StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
-        return _refuse(error, EXIT_FAILURE)
+    except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
+        if (message := full_disk_message(error, config)) is not None:
+            return _refuse(StartError(message), EXIT_FAILURE)
+        return _refuse(error, EXIT_USAGE if isinstance(error, ConfigError) else EXIT_FAILURE)
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -131,7 +133,8 @@ def _overrides(options: argparse.Namespace) -> list[str]:
 
 
 def _refuse(error: Exception, exit_code: int) -> int:
-    sys.stderr.write(f"kraft node: {error}\n")
+    with contextlib.suppress(OSError):  # it may lead to a file on the disk that is full
+        sys.stderr.write(f"kraft node: {error}\n")
     return exit_code
 
 
@@ -161,6 +164,8 @@ def _format(config: NodeConfig, systemd: Systemd) -> None:
             identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
             write_meta_properties(config.node_directory, identity)
     except OSError as error:
+        if (message := full_disk_message(error, config)) is not None:
+            raise StartError(message) from None
         if error.filename is None:
             raise StartError(_cannot_listen("peer", format_endpoint(*config.peer_listener), error)) from error
         raise StartError(
@@ -370,7 +375,8 @@ class _Process:
                 _refuse(error, EXIT_FAILURE)
             else:
                 self._log.error("node failed", exc_info=error)
-                _refuse(StartError(f"node {self._config.node_id} stops: {error!r}"), EXIT_FAILURE)
+                reason = full_disk_message(error, self._config) or repr(error)
+                _refuse(StartError(f"node {self._config.node_id} stops: {reason}"), EXIT_FAILURE)
             os._exit(EXIT_FAILURE)  # open requests have an unknown outcome, which waiting would not change
         self._log.info("stopping")
         self._systemd.stopping()

@@ -1,13 +1,15 @@
 """Set-up of the node's log: structlog events, as JSON lines or, on a terminal, as text.
 
 Records of the standard library's `logging` (aiohttp, asyncio) become the same events. Every event carries `node_id`;
-events about a partition carry `topic` and `partition`.
+events about a partition carry `topic` and `partition`. Events that a full disk does not take are lost (S19).
 """
 
 import logging
-from typing import TYPE_CHECKING, Any, Final, TextIO
+from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 import structlog
+
+from logstore.storage import OUT_OF_SPACE
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, FilteringBoundLogger, Processor
@@ -37,7 +39,7 @@ def configure(*, node_id: int, level: str, log_format: str, stream: TextIO) -> N
     structlog.configure(
         processors=processors,
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=structlog.WriteLoggerFactory(stream),
+        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _Lines(stream))),
         cache_logger_on_first_use=True,
     )
     root = logging.getLogger()
@@ -49,6 +51,24 @@ def logger(**context: Any) -> "FilteringBoundLogger":
     """A logger whose events all carry `context`."""
     bound: FilteringBoundLogger = structlog.get_logger(**context)
     return bound
+
+
+class _Lines:
+    """The part of a stream that structlog uses. A lack of space must not fail the work that logs an event."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+
+    def write(self, line: str) -> None:
+        try:
+            self._stream.write(line)
+            self._stream.flush()
+        except OSError as error:
+            if error.errno not in OUT_OF_SPACE:
+                raise
+
+    def flush(self) -> None:
+        """`write` has flushed."""
 
 
 class _ToEvents(logging.Handler):

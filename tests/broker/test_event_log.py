@@ -1,5 +1,6 @@
 """The event log has one JSON object per line, with the node's id, also for events of libraries."""
 
+import errno
 import io
 import json
 import logging
@@ -19,6 +20,17 @@ def lines() -> io.StringIO:
     logging.getLogger().handlers[:], level = before
     logging.getLogger().setLevel(level)
     structlog.reset_defaults()
+
+
+def test_an_event_that_a_full_disk_does_not_take_is_lost_and_fails_nothing(lines: io.StringIO) -> None:
+    def no_space(_: str) -> int:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    lines.write = no_space
+    event_log.logger().error("lost")
+    del lines.write
+    event_log.logger().error("kept")
+    assert "kept" == json.loads(lines.getvalue())["event"]
 
 
 def log_in(password: str) -> None:
