@@ -30,7 +30,7 @@ from cli.local.data_directory import (
     require_empty,
     write_cluster,
 )
-from cli.local.startup import check_ports, start_all
+from cli.local.startup import OUT_OF_SPACE, check_ports, full_disk_text, start_all
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.progress import StatusLine
@@ -158,9 +158,11 @@ def up(
                     raise
                 # Another process was faster. The new cluster has its settings, and takes other ports.
                 _up(invocation, directory, replace(options, settings=(), fresh=False), status_line)
-    except BaseException:
+    except BaseException as error:
         if was_created and not any(directory.iterdir()):
             directory.rmdir()
+        if isinstance(error, OSError) and error.errno in OUT_OF_SPACE:
+            raise Failure(full_disk_text(directory)) from None
         raise
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 import click
 
-from cli.local.node_process import process_identity
+from cli.local.node_process import killed_on_error, process_identity
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import CONTEXT_SETTINGS
 
@@ -95,7 +95,8 @@ def _start_detached(config_file: Path, overrides: Sequence[str]) -> None:
             stderr=log,
             start_new_session=True,
         )
-    _write_pid_file(process.pid)
+    with killed_on_error(process):
+        _write_pid_file(process.pid)
     deadline = time.monotonic() + READY_S
     while _READY not in (output := log_file.read_bytes()[log_start:]):
         if process.poll() is not None:

@@ -223,8 +223,11 @@ def write_cluster(cluster: LocalCluster) -> None:
         document["secure"] = {"host": cluster.secure.host, "names": cluster.secure.names}
     path = cluster.directory / "cluster.json"
     temporary = path.with_suffix(".tmp")
-    temporary.write_text(json.dumps(document, indent=2) + "\n", encoding="utf-8")
-    temporary.replace(path)
+    try:
+        temporary.write_text(json.dumps(document, indent=2) + "\n", encoding="utf-8")
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)  # `up` refuses a folder that has files and no cluster
 
 
 def add_kafka_listener(node: LocalNode) -> None:

@@ -9,7 +9,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -39,7 +40,10 @@ def node_command(arguments: Sequence[str]) -> list[str]:
 
 
 def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
-    """Start a node in its own session, which outlives this command, with its output in the log file."""
+    """Start a node in its own session, which outlives this command, with its output in the log file.
+
+    Raises OSError, and then leaves no process.
+    """
     overrides = [text for setting in settings for text in ("--set", setting)]
     # It is for the service that runs this command, if any: a node in the background is none.
     environment = {name: value for name, value in environment.items() if name != "NOTIFY_SOCKET"}
@@ -53,8 +57,20 @@ def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, st
             env=environment,
             start_new_session=True,
         )
-    write_pid(node, process.pid)
+    with killed_on_error(process):
+        write_pid(node, process.pid)
     return process
+
+
+@contextmanager
+def killed_on_error(process: subprocess.Popen[bytes]) -> Iterator[None]:
+    """Around the writing of a new process's pid file: without it no command would find the process."""
+    try:
+        yield
+    except BaseException:
+        process.kill()
+        process.wait()
+        raise
 
 
 def write_pid(node: LocalNode, pid: int) -> None:

@@ -3,7 +3,9 @@
 Invariant: when `start_all` returns all nodes are ready; otherwise its exception names those that are not.
 """
 
+import errno
 import json
+import shutil
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -23,6 +25,9 @@ POLL_INTERVAL_S: Final = 0.02
 PATIENCE_AFTER_EXIT_S: Final = 5.0
 STOP_TIMEOUT_S: Final = 10.0
 LOG_TAIL_BYTES: Final = 64 * 1024
+OUT_OF_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+FULL_BYTES: Final = 64 * 1024
+"""A node that has ended may have freed a few blocks."""
 
 
 class Startup:
@@ -39,7 +44,13 @@ class Startup:
     def start(self, node: LocalNode) -> None:
         """Start one node."""
         self._log_offsets[node] = _size(node.log_file)
-        self.started[node] = node_process.start(node, self._settings, self._environment)
+        try:
+            self.started[node] = node_process.start(node, self._settings, self._environment)
+        except OSError as error:
+            if error.errno not in OUT_OF_SPACE:
+                raise
+            self.ended[node] = full_disk_text(node.directory)
+            del self.waiting[node]
 
     def update(self) -> None:
         """Update `waiting` and `ended`, and start a node that was still ending at the first update."""
@@ -141,7 +152,9 @@ def _waiting_text(waiting: Mapping[LocalNode, Sequence[str]]) -> str:
 
 
 def exit_cause(node: LocalNode, log_offset: int, return_code: int) -> str:
-    """The last message in the node's log, or its exit code."""
+    """The last message in the node's log, or its exit code; a log on a full disk lacks the last messages."""
+    if shutil.disk_usage(node.directory).free < FULL_BYTES:
+        return full_disk_text(node.directory)
     size = _size(node.log_file)
     if size < log_offset:
         log_offset = 0  # the node has rotated its log
@@ -152,6 +165,10 @@ def exit_cause(node: LocalNode, log_offset: int, return_code: int) -> str:
         if text := _log_text(line):
             return text
     return f"it ended with {f'signal {-return_code}' if return_code < 0 else f'exit code {return_code}'} and no message"
+
+
+def full_disk_text(directory: Path) -> str:
+    return f"the disk of {display_path(directory)} is full: free space, then run kraft up again"
 
 
 def _log_text(line: str) -> str:

@@ -1,5 +1,6 @@
 """Clusters on this machine: `kraft up`, `down`, `status` and `purge` never touch another process or folder."""
 
+import errno
 import json
 import os
 import signal
@@ -49,6 +50,20 @@ def test_three_nodes_are_created_started_stopped_and_purged(kraft, away):
     assert 0 == kraft("down").code
     assert 0 == kraft("purge", "-y").code
     assert not (away / "kraft-data").exists()
+
+
+def test_a_node_whose_pid_file_cannot_be_written_is_not_left_running(kraft, monkeypatch):
+    up(kraft)
+    kraft("down")
+    started = []
+
+    def no_space(_node, pid):
+        started.append(pid)
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(node_process, "write_pid", no_space)
+    assert "node 1 did not start: the disk of ./kraft-data/node-1 is full" in kraft("up").err
+    assert [None] == [node_process.process_identity(pid) for pid in started]
 
 
 def test_an_existing_cluster_keeps_its_ports(kraft):
