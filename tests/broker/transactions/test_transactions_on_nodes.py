@@ -301,6 +301,15 @@ async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verificat
     assert [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == error_codes(answer)
 
 
+async def test_below_the_reserve_a_transaction_commits_with_its_offsets(writer, monkeypatch):
+    await writer.send(b"a")
+    monkeypatch.setattr(writer.replica().log.disk, "reserved_bytes", 2**62)
+    monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
+    await writer.commit_offset(1)
+    await writer.end(commits=True)
+    assert ([b"a"], (1, False)) == (writer.visible(), await writer.offset())
+
+
 async def test_on_a_full_disk_a_decided_transaction_ends_and_offsets_can_be_read(writer, monkeypatch):
     await writer.send(b"a")
     await writer.commit_offset(1)
