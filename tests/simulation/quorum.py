@@ -7,6 +7,9 @@ arrives twice.
 A restarted voter starts from its last snapshot and the entries that it knew to be committed, which may be fewer than it
 had applied; observers and voters with a new disk start from nothing. The rest arrives over the network in pieces. So
 the broker acts on an old image at first, as one does that returns before its session has ended (KIP-903).
+
+Each voter has its own journal, and a leader has all entries of the voters that elect it. So the history forks only if
+journals go back to earlier copies. A member that has applied entries which the leader lacks does not follow it.
 """
 
 import asyncio
@@ -18,6 +21,7 @@ from typing import Any
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.quorum_config import StateMachine
 from kraft.status import QuorumStatus, RoleChange, VoterStatus
+from tests.simulation.journal import BEFORE_THE_FIRST, Entry, Journal, continues
 from tests.simulation.network import Network
 from tests.simulation.virtual_loop import OsProcess, VirtualLoop, current_process
 
@@ -41,16 +45,8 @@ class PendingProposal:
     command: bytes | None
     future: "asyncio.Future[Any]"
     os_process: OsProcess
-
-
-@dataclass(slots=True)
-class MetadataDisk:
-    """The disk of one voter: its last snapshot, and the index up to which it has applied the log."""
-
-    snapshot: bytes = b""
-    snapshot_index: int = 0
-    applied: int = 0
-    has_committed_directory: bool = True
+    skips: int
+    """The number of empty entries that come before a barrier."""
 
 
 class MetadataLog:
@@ -64,11 +60,14 @@ class MetadataLog:
         self.term = 0
         self.leader: SimulatedQuorum | None = None
         """Of one process: a restarted process does not lead in an earlier term."""
-        self.entries: list[bytes | None] = [None]
+        self.entries = [BEFORE_THE_FIRST]
+        """The history of the last leader."""
         self.nodes: dict[int, SimulatedQuorum] = {}
-        self.disks = {voter: MetadataDisk() for voter in voters}
+        self.journals = {voter: Journal() for voter in voters}
         self.on_commit: Callable[[int, bytes], None] = lambda _index, _command: None
         self.on_propose: Callable[[bytes], None] = lambda _command: None
+        self.on_fork: Callable[[], None] = _never_forks
+        """Called when `entries` are those of a leader that lacks committed ones."""
         self._leaderless_s = 0.0
         loop.call_later(LOOK_S, self._look)
 
@@ -78,13 +77,13 @@ class MetadataLog:
 
     def lose_disk(self, node_id: int) -> None:
         """Empty the disk of a voter, which does not count until it has all entries again (S16)."""
-        if node_id in self.disks:
-            self.disks[node_id] = MetadataDisk(has_committed_directory=False)
+        if node_id in self.journals:
+            self.journals[node_id] = Journal(has_committed_directory=False)
 
     @property
     def all_count(self) -> bool:
         """Whether every voter has its data, so that one more disk may be lost (S16)."""
-        return all(disk.has_committed_directory for disk in self.disks.values())
+        return all(journal.has_committed_directory for journal in self.journals.values())
 
     # ---- elections
 
@@ -95,36 +94,52 @@ class MetadataLog:
         if self._leaderless_s > self.rng.uniform(*ELECTION_S):
             self.elect()
         if leads:
+            self._replicate()
             self._announce_leader()
         self.loop.call_later(LOOK_S, self._look)
 
     def elect(self) -> None:
-        """Start a new term, if a voter can reach a majority."""
-        candidates = [voter for voter in self.voters if self._may_lead(voter)]
+        """Start a new term, if a voter can reach a majority and has all their entries."""
+        candidates = [voter for voter in self.voters if self._has_majority(voter, self._votes_for)]
         if not candidates:
             return
         self.term += 1
         self.leader = self.nodes[self.rng.choice(candidates)]
         self._leaderless_s = 0.0
-        self.entries.append(None)
+        before, self.entries = self.entries, [*self.leader.journal.entries, Entry(None)]
+        if not continues(self.entries, before):
+            self.on_fork()
+        self._replicate()
         self._announce_leader()
 
     def _leads(self) -> bool:
         """Whether the elected process still runs and reaches a majority."""
         leader = self.leader
-        return leader is not None and self.nodes.get(leader.node_id) is leader and self._may_lead(leader.node_id)
+        if leader is None or self.nodes.get(leader.node_id) is not leader:
+            return False
+        return self._has_majority(leader.node_id, lambda voter, _: voter.shares_history)
 
-    def _may_lead(self, node_id: int) -> bool:
+    def _votes_for(self, voter: "SimulatedQuorum", candidate: "SimulatedQuorum") -> bool:
+        return continues(candidate.journal.entries, voter.journal.entries)
+
+    def _has_majority(self, node_id: int, agrees: Callable[["SimulatedQuorum", "SimulatedQuorum"], bool]) -> bool:
         node = self.nodes.get(node_id)
         if (
             node is None
             or node.os_process.is_stopped
             or not node.os_process.is_alive
-            or not self.disks[node_id].has_committed_directory
+            or not node.journal.has_committed_directory
         ):
             return False
-        seated = [voter for voter in self.voters if self.disks[voter].has_committed_directory]
-        return 2 * sum(self._are_linked(node_id, voter) for voter in seated) > len(self.voters)
+        linked = [self.nodes[voter] for voter in self.voters if self._are_linked(node_id, voter)]
+        return 2 * sum(one.journal.has_committed_directory and agrees(one, node) for one in linked) > len(self.voters)
+
+    def _replicate(self) -> None:
+        """Write the leader's entries to the journals of the voters that follow it."""
+        assert self.leader_id is not None
+        for voter in self.voters:
+            if self._are_linked(self.leader_id, voter) and self.nodes[voter].shares_history:
+                self.journals[voter].take(self.entries)
 
     def _are_linked(self, one: int, other: int) -> bool:
         node = self.nodes.get(other)
@@ -156,15 +171,15 @@ class MetadataLog:
         if still_leads and not self._leads():
             self.loop.call_later(LOOK_S, self._commit, node, pending, context=no_process())
             return  # no majority is reachable: it waits, perhaps until the next election
-        if not still_leads and (pending.command is None or self.rng.random() < 0.5):
+        may_survive = pending.command is not None and self._leads() and continues(self.entries, node.journal.entries)
+        if not still_leads and (not may_survive or self.rng.random() < 0.5):
             self._answer(pending, None, OutcomeUnknown("leadership was lost before it was committed"))
             return  # the next leader overwrites it; otherwise that leader had received it, and commits it
-        index = len(self.entries)
+        self.entries += [Entry(pending.command) for _ in range(pending.skips if pending.command is None else 1)]
+        self._replicate()
+        index = len(self.entries) - 1
         if pending.command is not None:
-            self.entries.append(pending.command)
             self.on_commit(index, pending.command)
-        else:
-            index -= 1
         self.spread()
         if still_leads:
             self._later(node, lambda: node.answered(pending, index))
@@ -183,6 +198,10 @@ class MetadataLog:
                 self._later(node, node.catch_up)
 
 
+def _never_forks() -> None:
+    raise AssertionError("S16: the model has elected a leader that lacks committed entries")
+
+
 class SimulatedQuorum:
     """`kraft.quorum.MetadataQuorum` of one node, in one process."""
 
@@ -190,9 +209,11 @@ class SimulatedQuorum:
         self.node_id = node_id
         self.os_process = current_process()
         self.leader_id: int | None = None
+        self.foreign_leader_id: int | None = None
         self.term = 0
         self.last_applied = 0
         self.failure: BaseException | None = None
+        self.journal = log.journals.get(node_id) or Journal()
         self._log = log
         self._machine = machine
         self._leader_contact_s = 0.0
@@ -212,6 +233,12 @@ class SimulatedQuorum:
         return self.is_leader and self._log.loop.time() - self._leader_contact_s <= 2 * LOOK_S
 
     @property
+    def shares_history(self) -> bool:
+        """Whether the last leader has all entries that this process has applied."""
+        entries, index = self._log.entries, self.last_applied
+        return index < len(entries) and entries[index] is self.journal.entries[index]
+
+    @property
     def connected_ids(self) -> frozenset[int]:
         log = self._log
         return frozenset(n for n in log.nodes if n != self.node_id and log._are_linked(self.node_id, n))
@@ -220,17 +247,17 @@ class SimulatedQuorum:
         log = self._log
         log.nodes[self.node_id] = self
         self._behind_until_s = log.loop.time() + log.rng.choice(BEHIND_S)
-        if (disk := log.disks.get(self.node_id)) is not None and disk.applied:
-            self._restore(disk)
-            known = [disk.applied, max(self.last_applied, disk.applied - 3), self.last_applied]
-            self._apply_up_to(log.rng.choice([*known, log.rng.randint(self.last_applied, disk.applied)]))
+        if applied := self.journal.applied:
+            self._restore(self.journal)
+            known = [applied, max(self.last_applied, applied - 3), self.last_applied]
+            self._apply_up_to(log.rng.choice([*known, log.rng.randint(self.last_applied, applied)]))
         self._check_lease()
 
-    def _restore(self, disk: MetadataDisk) -> None:
+    def _restore(self, journal: Journal) -> None:
         """Restore a snapshot if it is newer than the applied state."""
-        if disk.snapshot_index > self.last_applied:
-            self._machine.restore(disk.snapshot_index, disk.snapshot)
-            self.last_applied = disk.snapshot_index
+        if journal.snapshot_index > self.last_applied:
+            self._machine.restore(journal.snapshot_index, journal.snapshot)
+            self.last_applied = journal.snapshot_index
 
     async def stop(self) -> None:
         if self._log.nodes.get(self.node_id) is self:
@@ -239,8 +266,10 @@ class SimulatedQuorum:
     def _check_lease(self) -> None:
         """Resign as leader without contact to a majority."""
         loop = self._log.loop
-        if self.is_leader and loop.time() - self._leader_contact_s > STALE_LEADER_S:
-            self._become(self.term, None)
+        if loop.time() - self._leader_contact_s > STALE_LEADER_S:
+            self.foreign_leader_id = None
+            if self.is_leader:
+                self._become(self.term, None)
         loop.call_later(LOOK_S, self._check_lease)
 
     def on_leader(self, term: int, leader_id: int | None) -> None:
@@ -248,7 +277,8 @@ class SimulatedQuorum:
         if term < self.term:
             return
         self._leader_contact_s = self._log.loop.time()
-        self._become(term, leader_id)
+        self.foreign_leader_id = None if self.shares_history else leader_id
+        self._become(term, leader_id if self.shares_history else None)
         self.catch_up()
 
     def _become(self, term: int, leader_id: int | None) -> None:
@@ -262,17 +292,20 @@ class SimulatedQuorum:
     def catch_up(self) -> None:
         """Apply committed entries: all, some of them for a while after the start, or the leader's snapshot."""
         log = self._log
+        if not self.shares_history:
+            return
+        self.journal.take(log.entries)
         last = len(log.entries) - 1
         if log.loop.time() < self._behind_until_s:
             last = min(last, self.last_applied + log.rng.randint(0, ENTRIES_AT_A_TIME))
         elif log.leader is not None and last - self.last_applied > ENTRIES_AT_A_TIME and log.rng.random() < 0.5:
-            self._restore(log.disks[log.leader.node_id])
+            self._restore(log.leader.journal)
         self._apply_up_to(last)
 
     def _apply_up_to(self, index: int) -> None:
         while self.last_applied < index:
             at = self.last_applied + 1
-            command = self._log.entries[at]
+            command = self.journal.entries[at].command
             if command is not None:
                 answer = self._machine.apply(at, command)
                 if self.is_leader:
@@ -284,17 +317,17 @@ class SimulatedQuorum:
             settle(waiting[1], None, None)
 
     def _remember(self) -> None:
-        """Store the applied index on a voter's disk; observers store nothing."""
-        log = self._log
-        if (disk := log.disks.get(self.node_id)) is None or disk.applied >= self.last_applied:
+        """Store the applied index in a voter's journal; observers store nothing."""
+        log, journal = self._log, self.journal
+        if self.node_id not in log.voters or journal.applied >= self.last_applied:
             return
-        disk.applied = self.last_applied
-        disk.has_committed_directory = disk.has_committed_directory or disk.applied == len(log.entries) - 1
+        journal.applied = self.last_applied
+        journal.has_committed_directory = journal.has_committed_directory or journal.applied == len(log.entries) - 1
         if log.rng.random() < SNAPSHOTS:
-            disk.snapshot, disk.snapshot_index = self._machine.snapshot(), self.last_applied
+            journal.snapshot, journal.snapshot_index = self._machine.snapshot(), self.last_applied
 
     def answered(self, pending: PendingProposal, index: int) -> None:
-        self._apply_up_to(len(self._log.entries) - 1)
+        self._apply_up_to(len(self.journal.entries) - 1)
         settle(pending.future, index if pending.command is None else self._answers.pop(index, None), None)
 
     async def propose(self, command: bytes, *, timeout_s: float) -> object:
@@ -304,10 +337,13 @@ class SimulatedQuorum:
         index: int = await self._take(None, timeout_s)
         return index
 
-    async def _take(self, command: bytes | None, timeout_s: float) -> Any:
+    async def skip(self, count: int, *, timeout_s: float) -> None:
+        await self._take(None, timeout_s, skips=count)
+
+    async def _take(self, command: bytes | None, timeout_s: float, *, skips: int = 0) -> Any:
         if not self.is_leader:
             raise NotLeader(self.leader_id)
-        pending = PendingProposal(self.term, command, self._log.loop.create_future(), current_process())
+        pending = PendingProposal(self.term, command, self._log.loop.create_future(), current_process(), skips)
         self._log.take(self, pending)
         try:
             async with asyncio.timeout(timeout_s):
