@@ -7,7 +7,7 @@ unfinished batch at the end is reported as a torn tail, which is no damage.
 from __future__ import annotations
 
 from enum import StrEnum
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 from logstore.files.checkpoints import (
@@ -156,7 +156,7 @@ def iterate_segment(
 def iterate_folder(storage: Storage, folder: str, *, from_offset: int = 0) -> Iterator[InspectedBatch]:
     """Yield the batches of all segments of a partition folder, except segments wholly below `from_offset`."""
     paths = segment_paths(storage, folder)
-    for path, following in zip(paths, [*paths[1:], None], strict=True):
+    for path, following in zip_longest(paths, paths[1:]):
         if following is None or segment_base_offset(following) > from_offset:
             yield from iterate_segment(storage, path, from_offset=from_offset)
 

@@ -107,3 +107,9 @@ def test_a_wrong_index_is_a_note_since_it_is_rebuilt():
     (verified,) = verify_directory(storage, "data")
     assert [] == damage(verified)
     assert any(finding.path.endswith(".index") for finding in verified.findings)
+
+
+def test_a_partition_that_was_never_written_to_lists_no_batch():
+    storage = SimulatedStorage()
+    storage.make_directory("empty")
+    assert [] == list(iterate_folder(storage, "empty"))
