@@ -4,9 +4,15 @@ The limits may change at any time; open connections stay. Invariant: each counte
 end.
 """
 
+from collections.abc import Mapping
+
 
 class ConnectionCount:
-    def __init__(self, *, connections_max: int, per_address_max: int) -> None:
+    def __init__(
+        self, *, connections_max: int, per_address_max: int, overrides: Mapping[str, int] | None = None
+    ) -> None:
+        """`overrides`: other limits for single addresses."""
+        self._overrides = overrides or {}
         self.connections_max = connections_max
         self.per_address_max = per_address_max
         self._by_address: dict[str, int] = {}
@@ -15,7 +21,7 @@ class ConnectionCount:
     def add(self, address: str) -> bool:
         """Count a connection; returns False, without counting it, if a limit is reached."""
         here = self._by_address.get(address, 0)
-        if here >= self.per_address_max or self.total >= self.connections_max:
+        if here >= self._overrides.get(address, self.per_address_max) or self.total >= self.connections_max:
             return False
         self._by_address[address] = here + 1
         self.total += 1

@@ -8,17 +8,21 @@ node's name.
 
 import ssl
 from collections.abc import Callable, Mapping
-from functools import partial
+from dataclasses import replace
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from api.pem_files import count_certificates, load_authorities, load_chain, openssl_reason
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
+from broker.configuration.tls_choice import SUITES, TlsChoice
+from broker.event_log import logger
 from kraft.peer_tls import accepting_context, dialing_context, is_certificate_at, is_certificate_of, names_of
 from kraft.quorum_config import PeerTls
 from kraft.renewed_context import RenewedContext
 from kraft.tls_contexts import client_context, server_context
+from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 FLIGHTS_MAX: Final = 4
 """A TLS 1.3 handshake takes three flights of messages, and a fourth for the session tickets."""
@@ -37,6 +41,8 @@ class NodeTls(NamedTuple):
     kafka: Mapping[str, RenewedContext] = {}
     fetcher: RenewedContext | None = None
     peer: RenewedContext | None = None
+    unmet: tuple[str, ...] = ()
+    """Why `ssl.cipher.suites` does not hold with these certificates."""
 
     @property
     def contexts(self) -> list[RenewedContext]:
@@ -47,13 +53,18 @@ class NodeTls(NamedTuple):
 def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
     """Read and check every file; raises ConfigError. Adds a warning if other nodes may reject a certificate."""
     listener = peer = None
+    unmet: list[str] = []
     if config.http_tls is not None and any(at.tls for at in config.http_listeners):
         certificate, key = _pems("http.ssl", config.http_tls)
         authorities = None if config.http_authorities is None else Pem("http.ssl.authorities", config.http_authorities)
         https = ListenerTls(
-            certificate=certificate, key=key, authorities=authorities, client_auth=config.http_client_auth
+            certificate=certificate,
+            key=key,
+            authorities=authorities,
+            client_auth=config.http_client_auth,
+            choice=config.http_tls_choice,
         )
-        listener = _renewed("HTTPS listener", _listener_context, https)
+        listener = _renewed("HTTPS listener", _listener_context, _with_usable_suites(https, unmet))
     if config.peer_tls is not None:
         certificate, key = _pems("peer.ssl", config.peer_tls)
         authorities = Pem("peer.ssl.authorities", config.peer_tls.authorities)
@@ -61,8 +72,47 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
             "peer link", _broker_context, ListenerTls(certificate=certificate, key=key, authorities=authorities)
         )
         _check_peer_link(config.peer_tls, config.node_id, warnings)
-    kafka = {name: _renewed(f"listener {name}", _listener_context, tls) for name, tls in config.kafka_tls.items()}
-    return NodeTls(listener, _proxy_context(config), kafka, _fetcher_context(config, warnings), peer)
+    kafka = {
+        name: _renewed(f"listener {name}", _listener_context, _with_usable_suites(tls, unmet))
+        for name, tls in config.kafka_tls.items()
+    }
+    return NodeTls(
+        listener, _proxy_context(config), kafka, _fetcher_context(config, warnings), peer, tuple(dict.fromkeys(unmet))
+    )
+
+
+def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Image]) -> None:
+    """Let the replication listener offer TLS 1.3 until the cluster is upgraded: older releases fetch with no other."""
+    name = config.replication_listener
+    if name is None or name not in tls.kafka or tls.kafka[name].current.maximum_version != ssl.TLSVersion.TLSv1_2:
+        return
+
+    @cache
+    def log_once() -> None:
+        reason = f"listener {name} offers TLS 1.3, which older nodes need to replicate, until `kraft cluster upgrade`"
+        logger().error("setting not enforced", reason=reason)
+
+    def on_connection(context: ssl.SSLContext) -> None:
+        is_upgraded = image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        context.maximum_version = ssl.TLSVersion.TLSv1_2 if is_upgraded else ssl.TLSVersion.TLSv1_3
+        if not is_upgraded and image().topics:
+            log_once()
+
+    tls.kafka[name].on_connection = on_connection
+
+
+def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
+    """Drop a choice of suites with which no client could connect, since all are for another kind of key."""
+    if tls.choice.has_1_3 or not tls.choice.ciphers:
+        return tls
+    client = client_context()
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    try:
+        _handshake(_listener_context(replace(tls, client_auth=ClientAuth.NONE)), client)
+    except ssl.SSLError:
+        unmet.append(f"{SUITES} does not hold: none of them fits the key of {tls.certificate}; name one that does")
+        return replace(tls, choice=replace(tls.choice, ciphers=()))
+    return tls
 
 
 def _renewed(link: str, build: Callable[[ListenerTls], ssl.SSLContext], tls: ListenerTls) -> RenewedContext:
@@ -76,6 +126,12 @@ def _files(*pems: Pem | None) -> list[str]:
 def _listener_context(tls: ListenerTls) -> ssl.SSLContext:
     """Clients' certificates are checked against the listener's authorities alone, never against those of the system."""
     context = server_context()
+    if not tls.choice.has_1_2:
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+    if not tls.choice.has_1_3:
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+    if tls.choice.ciphers:
+        context.set_ciphers(":".join(tls.choice.ciphers))
     load_chain(context, tls.certificate, tls.key, tls.key_password)
     if tls.client_auth is not ClientAuth.NONE:
         assert tls.authorities is not None, "broker.configuration demands them"
@@ -90,7 +146,8 @@ def _broker_context(tls: ListenerTls) -> ssl.SSLContext:
     Without authorities, those of the own chain and of the system count.
     """
     context = client_context()
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    if not tls.choice.has_1_2:
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     load_chain(context, tls.certificate, tls.key, tls.key_password)
     load_authorities(context, tls.authorities or tls.certificate)
@@ -111,11 +168,12 @@ def _fetcher_context(config: NodeConfig, warnings: list[str]) -> RenewedContext 
         return None
     advertised = next(at.host for at in config.advertised_kafka if at.name == name)
     host = advertised if config.listener_security[name].mechanisms else None
-    other_broker = _broker_context(tls)
+    unlimited = replace(tls, choice=TlsChoice())
+    other_broker = _broker_context(unlimited)
     if tls.authorities is None and count_certificates(tls.certificate) == 1:
         other_broker.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN  # other brokers do not have this certificate
     _check_among_brokers(
-        _listener_context(tls), other_broker, str(tls.certificate), config.node_id, warnings, host=host
+        _listener_context(unlimited), other_broker, str(tls.certificate), config.node_id, warnings, host=host
     )
     return _renewed("replication from other brokers", _broker_context, tls)
 
@@ -217,5 +275,5 @@ def _handshake(server_side: ssl.SSLContext, client_side: ssl.SSLContext) -> dict
                 pass
     assert not waiting, "every flight was delivered"
     shown: dict[str, Any] | None = client.getpeercert()
-    assert shown, "the client demands a certificate"
+    assert shown is not None, "a server shows a certificate"
     return shown

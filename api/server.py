@@ -13,6 +13,7 @@ import signal
 import sys
 import uuid
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,7 +27,7 @@ from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.registry import SERVED
 from api.kafka.settings import KafkaSettings
-from api.node_tls import NodeTls, read_node_tls
+from api.node_tls import NodeTls, admit_older_brokers, read_node_tls
 from api.systemd import Systemd
 from broker import event_log, log_file
 from broker.access.first_user import create_first_user
@@ -104,6 +105,9 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
     log = event_log.logger()
     for warning in warnings:
         log.warning("configuration", warning=warning)
+    config = replace(config, unmet_prohibitions=(*config.unmet_prohibitions, *tls.unmet))
+    for unmet in config.unmet_prohibitions:
+        log.error("setting not enforced", reason=unmet)
     if config.insecure_listeners:
         log.warning(
             "insecure.listeners=true: anyone who can reach this node's listeners can read and delete everything"
@@ -276,7 +280,9 @@ class _Process:
         self._loop = asyncio.get_running_loop()
         self._stop_requested = asyncio.Event()
         self._connections = ConnectionCount(
-            connections_max=config.max_connections, per_address_max=config.max_connections_per_ip
+            connections_max=config.max_connections,
+            per_address_max=config.max_connections_per_ip,
+            overrides=config.max_connections_per_ip_overrides,
         )
         self._listeners: list[HttpListener | KafkaListener] = []
         self._forms_cluster = formation is not None
@@ -284,6 +290,7 @@ class _Process:
         self._systemd = systemd
         self._node = Node(config, identity, formation, THIS_MACHINE if holder is None else holder.machine)
         self._node.dynamic_config.observe(self._on_config_change)
+        admit_older_brokers(config, tls, lambda: self._node.image)
 
     async def start(self) -> None:
         self._loop.set_exception_handler(self._on_unhandled_exception)

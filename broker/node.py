@@ -67,7 +67,7 @@ from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.controller import Controller
 from metadata.elections import next_leader
 from metadata.image import Broker, CommandId, Endpoint, Image, Topic
-from metadata.requests import AdminRequest, RegistrationRequest
+from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -440,6 +440,9 @@ class Node:
             )
         command_id = CommandId(broker_id=self.broker_id, broker_epoch=self.broker_epoch, sequence=next(self._sequence))
         with audited(change_of(request)):
+            if isinstance(request, DeleteTopicRequest) and not self.config.delete_topic_enable:
+                reason = f"topics can't be deleted: node {self.broker_id} has delete.topic.enable=false"
+                raise RefusedError(ErrorCode.TOPIC_DELETION_DISABLED, reason)
             answer = await self._link.ask(request, timeout_s=timeout_s, command_id=command_id)
         try:
             await self.quorum.wait_applied(answer.index, timeout_s=max(0.1, deadline_s - self._loop.time()))

@@ -94,7 +94,8 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
     client = HttpClient(_servers(invocation, configs), timeout_s=invocation.timeout_s or TIMEOUT_S)
     try:
         report = read_cluster_report(client)
-        findings += report.findings
+        in_files = {one.subject for one in findings if one.check == "settings"}
+        findings += [one for one in report.findings if one.check != "settings" or one.subject not in in_files]
         addresses = report.addresses
     except Failure as failure:
         if failure.exit_code is ExitCode.DENIED:

@@ -31,6 +31,8 @@ class RenewedContext(ssl.SSLContext):
         self.versions: Mapping[str, Version] = _versions(files)
         """The files that `current` was built from."""
         self.current = self._refusals.watch(build())
+        self.on_connection: Callable[[ssl.SSLContext], None] | None = None
+        """May change the context before each connection."""
         self.failure: str | None = None
         """Why the files can't be used as they are, for example while they are being replaced."""
 
@@ -48,6 +50,8 @@ class RenewedContext(ssl.SSLContext):
 
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         self.renew()
+        if self.on_connection is not None:
+            self.on_connection(self.current)
         return self.current.wrap_bio(*arguments, **options)
 
 

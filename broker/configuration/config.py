@@ -26,6 +26,7 @@ from broker.configuration.declaration import HIDDEN
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
+from broker.configuration.prohibitions import is_only_reported, unmet_prohibitions, with_valid_values
 from broker.configuration.units import without_unit
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
@@ -43,15 +44,20 @@ def load_config(
     """
     warnings: list[str] = []
     settings: dict[str, Setting] = {}
+    reported: dict[str, Setting] = {}
+    unmet: list[str] = []
     for setting in _read_settings(None if file is None else Path(file), environ, overrides, warnings):
-        if _is_known(setting, warnings):
+        if is_only_reported(setting.key):
+            reported[setting.key] = setting
+        elif _is_known(setting, warnings):
             settings[setting.key] = _without_unit(setting)
-    settings = adapt_kafka_defaults(settings, warnings)
+    settings = with_valid_values(adapt_kafka_defaults(settings, warnings), unmet)
     values, topic_defaults = _parse(settings)
     config = assemble(values, topic_defaults, settings, warnings)
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
     stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
-    return replace(config, stated=stated), warnings
+    unmet += unmet_prohibitions(settings | reported, config)
+    return replace(config, stated=stated, unmet_prohibitions=tuple(dict.fromkeys(unmet))), warnings
 
 
 def _read_settings(
@@ -72,7 +78,7 @@ def _read_settings(
             if key in KEYS or listener_key(key) is not None:
                 raise
             warnings.append(str(error))
-            setting = stated._replace(value="")
+            setting = stated if is_only_reported(key) else stated._replace(value="")
         has_paths = key not in others and (key in PATH_KEYS or is_path(key))
         found.append(_with_paths_from(folder, setting) if has_paths else setting)
     return found
@@ -106,7 +112,7 @@ def _from_environment(environ: Mapping[str, str], warnings: list[str]) -> list[S
             continue
         if (key := names.get(variable)) is not None:
             found.append(Setting(key, value, f"environment, {variable}"))
-        elif listener_key(name := _key_of(variable)) is not None or is_of_providers(name):
+        elif listener_key(name := _key_of(variable)) is not None or is_of_providers(name) or is_only_reported(name):
             found.append(Setting(name, value, f"environment, {variable}"))
         elif variable.startswith(kafka_only):
             warnings.append(f"{variable} (environment) is a setting of Kafka that has no effect here")

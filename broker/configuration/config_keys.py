@@ -199,14 +199,14 @@ controller.quorum.fetch.snapshot.max.bytes controller.quorum.fetch.timeout.ms co
 controller.quorum.retry.backoff.ms
 controller.socket.timeout.ms create.topic.policy.class.name delegation.token.expiry.check.interval.ms
 delegation.token.expiry.time.ms delegation.token.master.key delegation.token.max.lifetime.ms
-delegation.token.secret.key delete.records.purgatory.purge.interval.requests delete.topic.enable
+delegation.token.secret.key delete.records.purgatory.purge.interval.requests
 early.start.listeners eligible.leader.replicas.enable fetch.purgatory.purge.interval.requests
 initial.broker.registration.timeout.ms inter.broker.protocol.version internal.metadata.log.segment.bytes
 kafka.metrics.polling.interval.secs kafka.metrics.reporters log.cleaner.io.buffer.load.factor
 log.dir.failure.timeout.ms log.flush.scheduler.interval.ms log.flush.start.offset.checkpoint.interval.ms
 log.initial.task.delay.ms log.message.downconversion.enable log.message.format.version
 log.message.timestamp.difference.max.ms log.roll.jitter.hours max.connection.creation.rate
-max.connections.per.ip.overrides max.request.partition.size.limit metadata.log.max.record.bytes.between.snapshots
+max.request.partition.size.limit metadata.log.max.record.bytes.between.snapshots
 metadata.log.max.snapshot.interval.ms metadata.log.segment.bytes metadata.log.segment.min.bytes
 metadata.log.segment.ms metadata.max.idle.interval.ms metadata.max.retention.bytes metadata.max.retention.ms
 metric.reporters metrics.num.samples metrics.recording.level metrics.sample.window.ms

@@ -20,7 +20,7 @@ from broker.configuration.config_listeners import (
 )
 from broker.configuration.config_values import ConfigError, Listener, format_endpoint, is_loopback
 from broker.configuration.listener_keys import MAPPING_RULES, ListenerSettings
-from broker.configuration.listener_tls import ClientAuth
+from broker.configuration.listener_tls import ClientAuth, tls_choice
 from broker.configuration.node_config import PARTS, NodeConfig, PeerTlsFiles, TlsFiles
 
 DEFAULT_PEER: Final = ("127.0.0.1", 9093)
@@ -135,6 +135,7 @@ def _http(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[st
         "http_listeners": listeners,
         "advertised_http": (values.get("advertised_http") or listeners)[0],
         "http_client_auth": client_auth,
+        "http_tls_choice": tls_choice(ListenerSettings("", settings)),
         "http_principal_of_certificate": mapping,
     }
 

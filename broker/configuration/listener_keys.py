@@ -12,6 +12,7 @@ from broker.access.principal_mapping import parse_rules
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_values import ConfigError, Integer, choice, split_texts
 from broker.configuration.declaration import HIDDEN, Key
+from broker.configuration.tls_choice import PROTOCOLS, SUITES
 from metadata.integers import MAX_INT32, MAX_INT64
 
 PART: Final = "listener"
@@ -49,6 +50,12 @@ LISTENER_KEYS: Final = {key.name: key for key in (
         "How the subject of a client's certificate becomes the name of its principal, over HTTPS too: "
         "`RULE:^CN=(.*?),.*$/$1/L, DEFAULT`.",
         default="DEFAULT", part=PART, field="mapping", kind="rules"),
+    Key(PROTOCOLS, split_texts,
+        "Versions of TLS that SSL listeners offer. Without a listener's name it holds for HTTPS too.",
+        default_text="`TLSv1.2,TLSv1.3`", part=PART, field="tls_versions", kind="list"),
+    Key(SUITES, split_texts,
+        "Cipher suites that they offer, by Java's names. Those of TLS 1.3 can only be allowed all together.",
+        default_text="ECDHE with AES or ChaCha20", part=PART, field="cipher_suites", kind="list"),
     Key("ssl.keystore.type", str,
         "Kafka's setting: only `PEM` stores can be read.",
         default_text="`PEM`", part=PART, field="keystore_type", kind="choice"),
@@ -167,5 +174,5 @@ def warn_of_unused(protocols: Mapping[str, str], settings: Mapping[str, Setting]
             warnings.extend(
                 f"{key} ({settings[key].source}) has no effect: no entry of listeners is {word}"
                 for key in LISTENER_KEYS
-                if key in settings and key.startswith(prefix)
+                if key in settings and key.startswith(prefix) and key not in (PROTOCOLS, SUITES)
             )

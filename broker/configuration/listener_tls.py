@@ -13,6 +13,7 @@ from typing import Final
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_keys import ListenerSettings
+from broker.configuration.tls_choice import PROTOCOLS, SUITES, TlsChoice, choose_tls
 
 PEM_BEGIN: Final = b"-----BEGIN "
 
@@ -46,6 +47,7 @@ class ListenerTls:
     authorities: Pem | None = None
     """Sign the certificates of clients and other brokers."""
     client_auth: ClientAuth = ClientAuth.NONE
+    choice: TlsChoice = field(default_factory=TlsChoice)
 
 
 def listener_tls(
@@ -78,7 +80,12 @@ def listener_tls(
         key_password=settings.value("ssl.key.password"),
         authorities=authorities,
         client_auth=client_auth,
+        choice=tls_choice(settings),
     )
+
+
+def tls_choice(settings: ListenerSettings) -> TlsChoice:
+    return choose_tls(settings.value(PROTOCOLS) or (), settings.value(SUITES) or ())
 
 
 def _client_auth(settings: ListenerSettings, protocol: str, *, is_replication: bool) -> ClientAuth:

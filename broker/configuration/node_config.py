@@ -11,6 +11,7 @@ from typing import Final
 
 from broker.access.listener_security import ListenerSecurity
 from broker.access.token_settings import TokenSettings
+from broker.configuration.address_limits import address_limits
 from broker.configuration.config_values import (
     Integer,
     Listener,
@@ -31,6 +32,7 @@ from broker.configuration.part_settings import (
     QuotaSettings,
     TransactionSettings,
 )
+from broker.configuration.tls_choice import TlsChoice
 from metadata.integers import MAX_INT32, MAX_INT64
 
 
@@ -103,6 +105,16 @@ class NodeConfig:
         default=False,
     )
 
+    http_tls_choice: TlsChoice = field(default_factory=TlsChoice)
+    unmet_prohibitions: tuple[str, ...] = ()  # settings that forbid what this node allows, one line each
+    delete_topic_enable: bool = switch(
+        "delete.topic.enable", "Whether this node takes requests to delete topics. Set it on all nodes.", default=True,
+    )
+    max_connections_per_ip_overrides: Mapping[str, int] | None = setting(
+        "max.connections.per.ip.overrides", address_limits, None,
+        "Other values of `max.connections.per.ip` for single hosts: `10.0.0.7:0,app.example.com:5000`.",
+        default_text="none", kind="list",
+    )
     authorizer_class_name: str = setting(
         "authorizer.class.name", word, "",
         "Kafka's setting: any value makes a new cluster apply ACLs from its start.", default_text="none",

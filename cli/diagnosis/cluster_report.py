@@ -21,7 +21,10 @@ from cli.terminal.failure import Failure
 NODE_ANSWER_S: Final = 5.0
 RESERVED_BYTES: Final = 64 * 2**20
 LIMITS: Final = ("max.connections", "log.max.open.files")
-_SAMPLE: Final = re.compile(r'^(?P<name>\w+)(?:\{path="(?P<path>(?:[^"\\]|\\.)*)"\})? (?P<value>\S+)$', re.MULTILINE)
+NOT_ENFORCED: Final = "see `setting not enforced` in the node's log"
+_SAMPLE: Final = re.compile(
+    r'^(?P<name>\w+)(?:\{(?:path|setting)="(?P<path>(?:[^"\\]|\\.)*)"\})? (?P<value>\S+)$', re.MULTILINE
+)
 
 
 class ClusterReport(NamedTuple):
@@ -74,7 +77,7 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
 
 
 def _node_findings(broker: Row, scheme: str, access: ServerAccess) -> Iterator[Finding]:
-    """Space and limits, which each node reports about itself. A node that does not answer is a finding elsewhere."""
+    """What a node reports of its settings, space and limits. A node that does not answer is a finding elsewhere."""
     node_id, at = broker["broker_id"], broker["http"]
     client = HttpClient([Server(scheme, at["host"], at["port"], access)], timeout_s=NODE_ANSWER_S)
     try:
@@ -86,7 +89,9 @@ def _node_findings(broker: Row, scheme: str, access: ServerAccess) -> Iterator[F
         client.close()
     values = {(name, path): float(value) for name, path, value in samples}
     for (name, path), free in values.items():
-        if name == "kraft_log_directory_free_bytes":
+        if name == "kraft_setting_not_enforced":
+            yield Finding("settings", f"{path} does not hold", NOT_ENFORCED, node_id)
+        elif name == "kraft_log_directory_free_bytes":
             total = values["kraft_log_directory_size_bytes", path]
             reserved = int(configs.get("log.dir.reserved.bytes") or RESERVED_BYTES)
             if finding := space_finding(path, free, total, reserved_bytes=reserved, node_id=node_id):

@@ -21,6 +21,11 @@ class Finding(NamedTuple):
     def text(self) -> str:
         return f"{self.problem}: {self.advice}" if self.advice else self.problem
 
+    @property
+    def subject(self) -> tuple[int | None, str]:
+        """The node and the first word, which is the key for a finding about a setting."""
+        return self.node_id, self.problem.partition(" ")[0].partition("=")[0]
+
     def document(self) -> dict[str, Any]:
         return self._asdict()
 

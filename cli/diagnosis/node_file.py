@@ -30,7 +30,11 @@ def read_node_file(path: Path) -> tuple[NodeConfig | None, list[Finding]]:
 
 
 def file_findings(path: Path, config: NodeConfig, *, starts_from_here: bool) -> Iterator[Finding]:
-    """Examine limits, disks, certificates and addresses. `starts_from_here`: the node gets the limits of this shell."""
+    """Examine settings, limits, disks, certificates and addresses.
+
+    `starts_from_here`: the node gets the limits of this shell.
+    """
+    yield from (Finding.of_text("settings", text, config.node_id) for text in config.unmet_prohibitions)
     yield from _addresses(config)
     yield from _ports(path, config)
     if starts_from_here:

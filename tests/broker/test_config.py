@@ -222,7 +222,7 @@ def test_a_missing_file_and_a_binary_one_are_refused(tmp_path):
 
 
 def test_kafkas_settings_without_effect_in_the_environment_give_a_warning():
-    _, warnings = load_config(None, {"KAFKA_SSL_CIPHER_SUITES": "X", "KAFKA_NUM_IO_THREADS": "8"}, [])
+    _, warnings = load_config(None, {"KAFKA_SSL_PROTOCOL": "X", "KAFKA_NUM_IO_THREADS": "8"}, [])
     assert 2 == len(warnings)
     assert all("is a setting of Kafka that has no effect here" in warning for warning in warnings)
 

@@ -66,6 +66,9 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         gauge("kraft_log_directory_free_bytes", "Space that is left for records."),
         gauge("kraft_log_directory_size_bytes", "Size of the file system."),
     )
+    unmet = gauge("kraft_setting_not_enforced", "1 for each setting that forbids what this node allows.")
+    for key in sorted({text.split()[0].partition("=")[0] for text in node.config.unmet_prohibitions}):
+        unmet.add(1, labels_of(setting=key))
     for directory in node.directory_states():
         if not directory.is_offline and directory.total_bytes >= 0:
             labels = labels_of(path=directory.path)
@@ -85,6 +88,7 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         gauge("kraft_requests_wait_seconds", "How long the oldest Kafka request has waited to be handled.").add(
             max(0.0, node.condition.requests_wait_ms() / 1000)
         ),
+        unmet,
         gauge("process_open_fds", "Open files and connections.").add(open_files),
         gauge("process_max_fds", "How many the process may have.").add(resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
         gauge("process_resident_memory_bytes", "Memory in use.").add(memory_bytes),

@@ -1,6 +1,7 @@
 """DeleteTopics 1-6: delete topics; each succeeds or fails alone. Internal topics are refused.
 
-1: throttle time. 4: flexible. 5: messages; THROTTLING_QUOTA_EXCEEDED (KIP-599). 6: by name or id (KIP-516).
+1: throttle time. 3: TOPIC_DELETION_DISABLED, which every version gets. 4: flexible. 5: messages;
+THROTTLING_QUOTA_EXCEEDED (KIP-599). 6: by name or id (KIP-516).
 """
 
 import asyncio

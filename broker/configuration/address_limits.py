@@ -1,0 +1,21 @@
+"""The value of `max.connections.per.ip.overrides`. Names are resolved once, at the start, as in Kafka."""
+
+import socket
+from collections.abc import Mapping
+
+from broker.configuration.config_values import split_list
+
+
+def address_limits(text: str) -> Mapping[str, int]:
+    """Parse `host:count`, separated by commas; returns the counts by address, with all addresses of a name."""
+    limits: dict[str, int] = {}
+    for entry in split_list(text):
+        host, _, count = entry.rpartition(":")
+        try:
+            found = socket.getaddrinfo(host.strip("[] "), None) if host and count.strip().isdecimal() else []
+        except (OSError, UnicodeError):
+            found = []
+        if not found:
+            raise ValueError("host:count, with an address or a name that this machine knows")
+        limits |= {str(address[4][0]): int(count) for address in found}
+    return limits

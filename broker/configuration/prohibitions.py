@@ -1,0 +1,128 @@
+"""Kafka's settings that forbid something. Each of them holds, or is reported as an error: it is never just ignored.
+
+None of them stops a node or changes its listeners, since a file that starts Kafka must start a node.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from broker.configuration.address_limits import address_limits
+from broker.configuration.config_file import Setting, shown
+from broker.configuration.config_values import boolean, listener_protocols, split_list
+from broker.configuration.listener_keys import ListenerSettings, split_listener_key
+from broker.configuration.listener_tls import tls_choice
+from broker.configuration.node_config import NodeConfig
+from metadata.integers import MAX_INT32, MAX_INT64
+
+INTER_BROKER_PROTOCOL: Final = "security.inter.broker.protocol"
+DELETION: Final = "delete.topic.enable"
+OVERRIDES: Final = "max.connections.per.ip.overrides"
+_KAFKAS_AUTHORIZER: Final = re.compile(r"(org\.apache\.)?kafka\..*")
+
+
+class _Unenforced(NamedTuple):
+    """A setting that no node enforces. `harmless`: the values, besides none, that ask for what a node does anyway."""
+
+    reason: str
+    harmless: str = ""
+
+
+def _java(consequence: str, harmless: str = "") -> _Unenforced:
+    return _Unenforced(f"a node runs no Java classes, so {consequence}", harmless)
+
+
+_OF_KAFKA: Final = r"org\.apache\.kafka\..*"
+_UNENFORCED: Final = {
+    "create.topic.policy.class.name": _java("no policy checks new topics; limit who creates them with ACLs"),
+    "alter.config.policy.class.name": _java("no policy checks settings; limit who changes them with ACLs"),
+    "client.quota.callback.class": _java("only the quotas of `kraft quota` hold"),
+    "principal.builder.class": _java("principals are the names of users and certificates", _OF_KAFKA),
+    "sasl.server.callback.handler.class": _java("the cluster's own users and tokens log in", _OF_KAFKA),
+    "sasl.oauthbearer.jwt.validator.class": _java("only the sasl.oauthbearer settings check tokens", _OF_KAFKA),
+    "ssl.engine.factory.class": _java("OpenSSL decides about certificates and ciphers", _OF_KAFKA),
+    "security.providers": _java("OpenSSL decides about certificates and ciphers"),
+    "ssl.provider": _java("OpenSSL decides about certificates and ciphers", "SunJSSE"),
+    "ssl.trustmanager.algorithm": _java("OpenSSL checks certificates", "PKIX|SunX509"),
+    "max.connection.creation.rate": _Unenforced(
+        "a node limits the number of connections, not their rate; use max.connections.per.ip or a firewall",
+        str(MAX_INT32),
+    ),
+    "cordoned.log.dirs": _Unenforced("new partitions go to every entry of log.dirs"),
+    "group.coordinator.rebalance.protocols": _Unenforced("groups can always use the classic one", ".*classic.*"),
+    "log.message.timestamp.difference.max.ms": _Unenforced(
+        "set log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms instead", str(MAX_INT64)
+    ),
+}
+_OF_ONE_LISTENER: Final = _UNENFORCED | {
+    "max.connections": _Unenforced("all listeners share one limit; set max.connections", str(MAX_INT32))
+}
+
+
+def is_only_reported(key: str) -> bool:
+    """Whether the key configures nothing here, but its value may forbid something."""
+    return key == INTER_BROKER_PROTOCOL or _unenforced(key) is not None
+
+
+def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict[str, Setting]:
+    """The settings, with the safest reading of each prohibition that is invalid; adds these to `unmet`."""
+    found = dict(settings)
+    if (setting := found.get(DELETION)) is not None and (expected := _expected(boolean, setting.value)):
+        unmet.append(f"{shown(setting)}: expected {expected}; it counts as false")
+        found[DELETION] = setting._replace(value="false")
+    if (setting := found.get(OVERRIDES)) is not None:
+        entries = {entry: _expected(address_limits, entry) for entry in split_list(setting.value)}
+        unmet += [_text(setting, f"{entry} is left out; expected {why}") for entry, why in entries.items() if why]
+        found[OVERRIDES] = setting._replace(value=",".join(entry for entry, why in entries.items() if not why))
+    return found
+
+
+def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
+    """One line for each setting that forbids what this node allows, with what to do."""
+    for key, setting in settings.items():
+        rule = _unenforced(key)
+        if rule is not None and setting.value and not re.fullmatch(rule.harmless, setting.value, re.IGNORECASE):
+            yield _text(setting, rule.reason)
+    if config.authorizer_class_name and not _KAFKAS_AUTHORIZER.fullmatch(config.authorizer_class_name):
+        reason = _java("the cluster's own ACLs decide; copy the rules with `kraft acl`").reason
+        yield _text(settings["authorizer.class.name"], reason)
+    yield from _between_nodes(settings, config)
+    names = [*config.kafka_tls, *([""] if any(at.tls for at in config.http_listeners) else [])]
+    for own in (ListenerSettings(name, settings) for name in names):
+        yield from (_text(own.own.get(key) or own.common[key], reason) for key, reason in tls_choice(own).unmet)
+
+
+def _between_nodes(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
+    name, setting = config.replication_listener, settings.get(INTER_BROKER_PROTOCOL)
+    if name is not None and setting is not None:
+        has = {"SSL": name in config.kafka_tls, "SASL": bool(config.listener_security[name].mechanisms)}
+        if any(part in setting.value.upper() and not is_there for part, is_there in has.items()):
+            yield _text(setting, f"brokers replicate over {name}; set inter.broker.listener.name on all nodes")
+    common = ListenerSettings("", settings)
+    if config.peer_tls is not None and not tls_choice(common).has_1_3:
+        setting = common.common.get("ssl.enabled.protocols") or common.common["ssl.cipher.suites"]
+        yield _text(setting, "the peer link always uses TLS 1.3; allow it, or set this for each listener")
+    if config.peer_tls is None and (setting := settings.get("controller.listener.names")) is not None:
+        mapped = settings.get("listener.security.protocol.map")
+        protocols = {} if mapped is None else listener_protocols(mapped.value)
+        for name in split_list(setting.value.upper()):
+            if (protocol := protocols.get(name, name)) in ("SSL", "SASL_SSL", "SASL_PLAINTEXT"):
+                yield _text(setting, f"{name} is {protocol}, but the peer link is open; set peer.ssl.* on all nodes")
+
+
+def _unenforced(key: str) -> _Unenforced | None:
+    at = split_listener_key(key)
+    return _UNENFORCED.get(key) if at is None else _OF_ONE_LISTENER.get(at.key)
+
+
+def _expected(parse: Callable[[str], object], text: str) -> str:
+    """What the parser expected instead; empty if the text is valid."""
+    try:
+        parse(text)
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
+def _text(setting: Setting, reason: str) -> str:
+    return f"{shown(setting)} does not hold: {reason}"

@@ -1,0 +1,141 @@
+"""A setting of Kafka that forbids something holds or is reported, and never stops a node or moves its replication."""
+
+import ssl
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from api.connection_count import ConnectionCount
+from api.node_tls import admit_older_brokers
+from broker.configuration.config import load_config
+from cli.diagnosis.node_file import file_findings
+from kraft.tls_contexts import CIPHERS, client_context, server_context
+from tests.api.certificate_kinds import NAMES, ROOT, Kind, issue
+from tests.api.http.real_groups import C, group_cluster
+from tests.api.kafka.raw_client import RawClient
+from tests.api.test_trust import node_tls, refusal
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+
+ALL_1_3 = "TLS_AES_128_GCM_SHA256,TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256"
+AES_256 = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
+V2, V3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+TWO = "listeners=PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://127.0.0.1:9094"
+
+
+@pytest.mark.parametrize("setting", [
+    "create.topic.policy.class.name=com.example.Policy", "alter.config.policy.class.name=com.example.Policy",
+    "authorizer.class.name=org.apache.ranger.Authorizer", "principal.builder.class=com.example.Builder",
+    "client.quota.callback.class=com.example.Quotas", "ssl.engine.factory.class=com.example.Fips",
+    "listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class=com.example.Ldap",
+    "security.inter.broker.protocol=SASL_PLAINTEXT", "security.inter.broker.protocol=SSL",
+    "max.connection.creation.rate=10", "listener.name.plaintext.max.connections=5", "cordoned.log.dirs=*",
+    "delete.topic.enable=no", "max.connections.per.ip.overrides=10.0.0.1", "controller.listener.names=SSL",
+])  # fmt: skip
+def test_what_cannot_hold_is_reported_from_every_source(tmp_path, setting):
+    key, _, value = setting.partition("=")
+    variable = "KAFKA_" + key.upper().replace("_", "__").replace(".", "_")
+    (file := tmp_path / "server.properties").write_text(f"log.dirs=data\n{setting}")
+    for config, warnings in (load_config(None, {variable: value}, [TWO]), load_config(file, {}, [TWO])):
+        (unmet,) = config.unmet_prohibitions
+        assert unmet.startswith(f"{setting} (")
+        assert ("PLAINTEXT", []) == (config.replication_listener, warnings)
+    assert unmet in [one.text for one in file_findings(file, config, starts_from_here=False)]
+
+
+def test_values_that_ask_for_what_a_node_does_are_no_error():
+    settings = [
+        TWO, "inter.broker.listener.name=SASL_PLAINTEXT", "security.inter.broker.protocol=SASL_PLAINTEXT",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "cordoned.log.dirs=",
+        "principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+        "max.connection.creation.rate=2147483647", "max.connections.per.ip.overrides=", "ssl.cipher.suites=",
+        "group.coordinator.rebalance.protocols=classic,consumer,streams", "ssl.trustmanager.algorithm=PKIX",
+    ]  # fmt: skip
+    assert () == load_config(None, {}, settings)[0].unmet_prohibitions
+
+
+def test_single_hosts_have_their_own_limit_of_connections():
+    config, _ = load_config(None, {}, ["max.connections.per.ip.overrides=10.0.0.1:0, bad, localhost:2,[0::1]:3"])
+    count = ConnectionCount(connections_max=99, per_address_max=1, overrides=config.max_connections_per_ip_overrides)
+    addresses = ("10.0.0.1", "10.0.0.2", "127.0.0.1", "::1")
+    assert [0, 1, 2, 3] == [sum(count.add(address) for _ in range(5)) for address in addresses]
+
+
+@pytest.mark.parametrize("value", ["false", "never"])
+async def test_topics_stay_if_their_deletion_is_forbidden(tmp_path, value):
+    async with group_cluster(tmp_path, size=1, settings=[f"delete.topic.enable={value}"]) as api:
+        await api.ready("t", 1)
+        answer = await api("DELETE", f"{C}/topics/t")
+        assert (400, True) == (answer.status, "delete.topic.enable=false" in answer.body["message"])
+        with closing(await RawClient.connect(api.cluster.nodes[0].clients.port)) as client:
+            deleted = await client.ask(
+                ApiKey.DELETE_TOPICS, DeleteTopicsRequest([DeleteTopicState("t")], timeout_ms=9000), 6
+            )
+        assert ErrorCode.TOPIC_DELETION_DISABLED == deleted.responses[0].error_code
+        assert 200 == (await api("GET", f"{C}/topics/t")).status
+
+
+@pytest.fixture
+def files(tmp_path):
+    return Kind([issue("node-1", ROOT, NAMES)], [ROOT]).write(tmp_path)
+
+
+def offered(listener, files) -> set[str]:
+    """Which of three clients get through."""
+    found = set()
+    for name, version, cipher in (("1.3", V3, CIPHERS), ("256", V2, "ECDHE+AES256"), ("128", V2, "ECDHE+AES128")):
+        client = client_context()
+        client.minimum_version = client.maximum_version = version
+        client.set_ciphers(cipher)
+        client.load_verify_locations(files["authorities"])
+        client.load_cert_chain(files["certificate"], files["key"])
+        if refusal(listener, client) is None:
+            found.add(name)
+    return found
+
+
+@pytest.mark.parametrize(("setting", "expected"), [
+    ("ssl.enabled.protocols=TLSv1.3", {"1.3"}),
+    ("ssl.enabled.protocols=TLSv1.2,TLSv1.1,TLSv1", {"256", "128"}),
+    ("ssl.enabled.protocols=TLSv1.1", {"1.3", "256", "128"}),
+    (f"ssl.cipher.suites={AES_256},TLS_RSA_WITH_AES_128_CBC_SHA", {"256"}),
+    (f"ssl.cipher.suites={AES_256},{ALL_1_3}", {"1.3", "256"}),
+    ("ssl.cipher.suites=TLS_AES_256_GCM_SHA384", {"1.3"}),
+    ("ssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", {"256", "128"}),
+])  # fmt: skip
+def test_listeners_offer_only_what_is_allowed_and_nodes_still_reach_each_other(files, setting, expected):
+    tls, _ = node_tls(files, setting)
+    assert expected == offered(tls.kafka["SSL"], files) == offered(tls.listener, files)
+    assert [None, None] == [refusal(tls.kafka["SSL"], tls.fetcher), refusal(tls.listener, tls.proxy)]
+    assert bool(tls.unmet) is ("ECDHE_RSA" in setting)
+
+
+@pytest.mark.parametrize(("setting", "reason"), [
+    ("ssl.enabled.protocols=TLSv1.1", "only TLSv1.2 and TLSv1.3"),
+    ("ssl.cipher.suites=TLS_AES_256_GCM_SHA384", "single suites of TLS 1.3"),
+    ("listener.name.ssl.ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "none of these"),
+    ("ssl.enabled.protocols=TLSv1.2", "the peer link always uses TLS 1.3"),
+])  # fmt: skip
+def test_a_choice_that_cannot_hold_is_reported(files, setting, reason):
+    stores = [f"{link}.ssl.{name}={path}" for link in ("kafka", "peer") for name, path in files.items()]
+    (unmet,) = load_config(None, {}, [*stores, "listeners=SSL://127.0.0.1:0", setting])[0].unmet_prohibitions
+    assert (True, True) == (unmet.startswith(setting), reason in unmet)
+
+
+def test_every_suite_of_a_node_can_be_named(files):
+    kinds = ("AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256", "AES_128_CBC_SHA256")
+    names = [f"TLS_ECDHE_{key}_WITH_{kind}" for key in ("RSA", "ECDSA") for kind in (*kinds, "AES_256_CBC_SHA384")]
+    listener = node_tls(files, f"ssl.cipher.suites={','.join(names)}")[0].listener.current
+    assert {one["name"] for one in server_context().get_ciphers()} == {one["name"] for one in listener.get_ciphers()}
+
+
+def test_older_brokers_can_replicate_until_the_upgrade(files):
+    tls, _ = node_tls(files, "listener.name.ssl.ssl.enabled.protocols=TLSv1.2")
+    image = SimpleNamespace(cluster_metadata_version=3, topics={})
+    admit_older_brokers(SimpleNamespace(replication_listener="SSL"), tls, lambda: image)
+    assert "1.3" in offered(tls.kafka["SSL"], files)
+    image.cluster_metadata_version = 4
+    assert {"256", "128"} == offered(tls.kafka["SSL"], files)
+    assert "1.3" in offered(tls.listener, files), "the setting is of one listener"
