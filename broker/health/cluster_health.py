@@ -193,9 +193,10 @@ def _names(partitions: list[NamedPartition]) -> str:
 
 def _lost_reason(partitions: list[NamedPartition]) -> str:
     """Partitions without a replica that has all committed records: only an operator may accept the loss (L2)."""
+    topics = {topic for topic, _ in partitions}
+    name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
     return (
-        f"{len(partitions)} of them ({_names(partitions)}) lost the directory of their last replica: with its disk back"
-        " in place, or to go on without what is lost, say so: `kraft partition transfer-leader "
-        f"{partitions[0][0]}-{partitions[0][1]} --unclean`, or unclean.leader.election.enable=true on the topic for a "
-        "moment"
+        f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: its "
+        "directory is gone or older. Put the newest directory back, or go on with what is there: "
+        f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )

@@ -1,88 +1,146 @@
 """`kraft partition transfer-leader`: choose the leader of partitions.
 
-Only an in-sync replica can become leader, unless the operator accepts the loss of records.
+Only an in-sync replica can become leader, unless the operator accepts that it may lack records.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import click
 
 from cli.client.cluster_partitions import (
     PARTITIONS,
+    Row,
     Selection,
+    brokers_text,
     failures_text,
     key_of,
+    list_partitions,
+    list_topics,
     name_of,
     parse_partition,
     parse_selection,
     partitions_of,
 )
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient
 from cli.completion import complete_partitions
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows
 
+PARTITIONS_A_REQUEST: Final = 1_000
+NAMED_MAX: Final = 5
+
 
 @command("transfer-leader")
-@click.argument("names", metavar="[TOPIC-PARTITION...]", nargs=-1, shell_complete=complete_partitions)
+@click.argument("names", metavar="[TOPIC-PARTITION|TOPIC...]", nargs=-1, shell_complete=complete_partitions)
 @click.option("--to", "leader_id", type=click.IntRange(min=0), metavar="ID", help="The new leader.")
 @click.option("--preferred", is_flag=True, help="Elect the first replica, of all or the given partitions or topics.")
-@click.option("--unclean", is_flag=True, help="Accept the loss of records that no remaining replica has. Asks first.")
+@click.option("--unclean", is_flag=True, help="Where there is no leader, elect one that may lack records. Asks first.")
 def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred: bool, unclean: bool) -> None:
     """Make another in-sync replica the leader, without failed requests.
 
     \b
       kraft partition transfer-leader orders-0 --to 2
       kraft partition transfer-leader --preferred
-      kraft partition transfer-leader orders-0 --unclean
+      kraft partition transfer-leader orders --unclean
 
     --preferred elects the first replica of each partition that has another leader.
 
-    --unclean elects a replica that is not in sync, for partitions without a leader. Records that only missing replicas
-    have are lost then, even if consumers have read them.
+    --unclean elects a replica that is not in sync, for the partitions without a leader: the named ones, those of the
+    named topics, or all. Records that it lacks are no longer served, even if consumers have read them. A replica that
+    returns with such records sets them aside, where kraft log reads them.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if preferred and (leader_id is not None or unclean):
         raise click.UsageError("--preferred excludes --to and --unclean.")
-    if not preferred and not names:
-        raise click.UsageError("Name the partitions, such as orders-0, or use --preferred.")
+    if not (preferred or unclean or names):
+        raise click.UsageError("Name the partitions, such as orders-0, or use --preferred or --unclean.")
     client = HttpClient.of(invocation)
-    rows = partitions_of(client, [_parse_name(client, text, may_be_topic=preferred) for text in names])
     request: dict[str, Any] = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
-    if rows:
-        request["partitions"] = [{"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows]
     if leader_id is not None:
         request["leader_id"] = leader_id
     if unclean:
-        named = ", ".join(map(name_of, rows[:5])) + (", ..." if len(rows) > 5 else "")
-        invocation.confirm(f"Elect a leader for {named} that may lack acknowledged records, and lose these for good?")
+        rows = _unclean_partitions(client, names)
+        if not rows:
+            _report([], rows, f"Every partition{' of ' + ', '.join(names) if names else ''} has a leader.")
+            return
+        invocation.confirm(_question(rows))
         request["accept_data_loss"] = True
-    may_repeat = leader_id is not None or request["election"] != "DESIGNATED"  # each repeat would choose another leader
-    answer = client.send("POST", f"{PARTITIONS}:elect-leaders", request, repeatable=may_repeat)
-    before = {key_of(row): row["leader_id"] for row in rows}
-    done = [{**found, "leader_id_before": before.get(key_of(found))} for found in answer["successes"]]
-    _report(done, rows)
-    if failures := answer["failures"]:
-        raise Failure(failures_text(failures, "kept their leaders" if len(failures) > 1 else "kept its leader"))
+    else:
+        has_topics = preferred and names
+        selections = _selections(client, names, prefers_topics=True) if has_topics else list(map(_as_partition, names))
+        rows = partitions_of(client, selections)
+    done, failures = _elect(client, request, rows)
+    _report(done, rows, "The first replica leads every partition already.")
+    if failures:
+        outcome = "got no leader" if unclean else "kept their leaders" if len(failures) > 1 else "kept its leader"
+        raise Failure(failures_text(failures, outcome))
 
 
-def _parse_name(client: HttpClient, text: str, *, may_be_topic: bool) -> Selection:
-    """Parse `orders-0`; with `may_be_topic` the name of an existing topic selects all its partitions."""
-    if may_be_topic:
-        try:
-            partitions_of(client, [parse_selection(text)])
-        except RequestFailure as failure:
-            if failure.exit_code is not ExitCode.NOT_FOUND or "-" not in text:
-                raise
-        else:
-            return parse_selection(text)
+def _as_partition(text: str) -> Selection:
     topic, number = parse_partition(text)
     return Selection(topic, (number,))
 
 
-def _report(done: Sequence[dict[str, Any]], requested: Sequence[Any]) -> None:
+def _selections(client: HttpClient, names: Sequence[str], *, prefers_topics: bool) -> list[Selection]:
+    """Parse the names of topics and partitions; `prefers_topics` decides if both a topic and a partition are `a-0`."""
+    sizes = {topic["topic_name"]: topic["partitions_count"] for topic in list_topics(client, internal=True)}
+
+    def select(text: str) -> Selection:
+        topic, _, number = text.rpartition("-")
+        if topic not in sizes or not (number.isascii() and number.isdecimal()):
+            return parse_selection(text)
+        if text in sizes and (prefers_topics or int(number) >= sizes[topic]):
+            return Selection(text, None)
+        return _as_partition(text)
+
+    return [select(text) for text in names]
+
+
+def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Row]:
+    """The named partitions, and those without a leader of the named topics; without names, of all topics."""
+    if not names:
+        return list_partitions(client, state="unavailable")
+    selections = _selections(client, names, prefers_topics=False)
+    named = {(topic, number) for topic, numbers in selections for number in numbers or ()}
+    return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
+
+
+def _question(rows: Sequence[Row]) -> str:
+    named = ", ".join(map(name_of, rows[:NAMED_MAX])) + (", ..." if len(rows) > NAMED_MAX else "")
+    question = (
+        f"Elect a leader for {named if len(rows) == 1 else f'{len(rows):,} partitions ({named})'} that may lack "
+        "acknowledged records, which other replicas then set aside?"
+    )
+    waiting = [row for row in rows if row["leader_id"] is None and _complete_replicas(row)]
+    if not waiting:
+        return question
+    brokers = brokers_text(sorted({replica for row in waiting for replica in _complete_replicas(row)}))
+    return f"Starting {brokers} would give {count(len(waiting), 'partition')} a leader with all records. {question}"
+
+
+def _complete_replicas(row: Row) -> list[int]:
+    return [*row["in_sync_replica_ids"], *row["eligible_leader_replica_ids"]]
+
+
+def _elect(client: HttpClient, request: dict[str, Any], rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+    """Hold the election for the partitions, or without any for all; returns the successes and the failures."""
+    names = [{"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows]
+    starts = range(0, len(names), PARTITIONS_A_REQUEST)
+    requests = [request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts] or [request]
+    may_repeat = "leader_id" in request or request["election"] != "DESIGNATED"  # else each repeat chooses another
+    before = {key_of(row): row["leader_id"] for row in rows}
+    done: list[Row] = []
+    failures: list[Row] = []
+    for some in requests:
+        answer = client.send("POST", f"{PARTITIONS}:elect-leaders", some, repeatable=may_repeat)
+        done += [{**found, "leader_id_before": before.get(key_of(found))} for found in answer["successes"]]
+        failures += answer["failures"]
+    return done, failures
+
+
+def _report(done: Sequence[Row], requested: Sequence[Row], nothing_text: str) -> None:
     invocation = current()
     if invocation.is_machine_readable:
         print_rows(invocation, (), done)
@@ -91,7 +149,7 @@ def _report(done: Sequence[dict[str, Any]], requested: Sequence[Any]) -> None:
             click.echo(f"{name_of(row)}: {_outcome_text(row)}")
     else:
         changed = f"Elected the first replica as leader of {count(len(done), 'partition')}."
-        click.echo(changed if done else "The first replica leads every partition already.")
+        click.echo(changed if done else nothing_text)
 
 
 def _outcome_text(row: dict[str, Any]) -> str:

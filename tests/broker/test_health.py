@@ -98,6 +98,16 @@ def test_a_partition_that_lost_its_last_replica_needs_an_unclean_election():
     assert "kraft partition transfer-leader pay-0 --unclean" in reasons[1]
 
 
+@pytest.mark.parametrize(("topics", "command"), [(["pay"], "pay --unclean`"), (["pay", "log"], "--unclean`")])
+def test_one_command_elects_leaders_for_all_partitions_that_lost_their_last_replica(topics, command):
+    world = World(brokers=1)
+    for topic in topics:
+        world.ask(CreateTopicRequest(name=topic, partitions_count=2))
+    world.pass_time(SESSION_MS + 1000, alive=())
+    world.start(1, incarnation=2, directory=900)
+    assert health(world).reasons[1].endswith(f"`kraft partition transfer-leader {command}")
+
+
 def test_of_many_partitions_only_a_few_are_named():
     world = World(brokers=2)
     world.ask(CreateTopicRequest(name="pay", partitions_count=9, replication_factor=2))

@@ -203,7 +203,7 @@ class FakeReplication:
                 failures.append({**named, "message": self.refused[key]})
                 continue
             placed, leader_id = self.placement[key], document.get("leader_id")
-            changed = self.partition(*key)["leader_id"] != leader_id
+            changed = leader_id is None or self.partition(*key)["leader_id"] != leader_id
             placed["leader_id"] = placed["replica_ids"][0] if leader_id is None else leader_id
             said = {} if changed else {"message": f"broker {leader_id} leads already"}
             successes.append({**named, "leader_id": placed["leader_id"], "changed": changed, **said})

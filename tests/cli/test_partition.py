@@ -237,10 +237,57 @@ def test_an_unclean_election_needs_a_confirmation(kraft, replication):
     replication.place("a", (1, 2), in_sync_replica_ids=[])
     ended = kraft("partition", "transfer-leader", "a-0", "--unclean")
     assert 1 == ended.code
-    assert "lose these for good? There is no terminal to ask: confirm with -y" in ended.err
+    assert "then set aside? There is no terminal to ask: confirm with -y" in ended.err
     assert [] == replication.elections
     assert 0 == kraft("partition", "transfer-leader", "a-0", "--unclean", "-y").code
     assert (True, "UNCLEAN") == (replication.elections[0]["accept_data_loss"], replication.elections[0]["election"])
+
+
+def elected(replication):
+    named = [named for election in replication.elections for named in election["partitions"]]
+    return [f"{one['topic_name']}-{one['partition_id']}" for one in named]
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        ((), ["__consumer_offsets-0", "a-0", "a-2", "a-0-0", "b-7-0"]),
+        (("a",), ["a-0", "a-2"]),
+        (("a-0",), ["a-0"]),
+        (("a-0:0", "b-7"), ["a-0-0", "b-7-0"]),
+        (("a:0,1",), ["a-0", "a-1"]),
+    ],
+)
+def test_an_unclean_election_takes_partitions_topics_or_all_without_a_leader(kraft, replication, names, expected):
+    for topic, partitions in (("__consumer_offsets", 1), ("a", 3), ("a-0", 1), ("b-7", 1)):
+        replication.place(topic, *[(1, 2)] * partitions, in_sync_replica_ids=[])
+    replication.placement["a", 1]["in_sync_replica_ids"] = [1]
+    assert 0 == kraft("partition", "transfer-leader", *names, "--unclean", "-y").code
+    assert expected == elected(replication)
+
+
+def test_an_unclean_election_takes_more_partitions_than_a_request(kraft, replication, monkeypatch):
+    monkeypatch.setattr("cli.partitions.partition_leaders.PARTITIONS_A_REQUEST", 2)
+    replication.place("a", *[(1, 2)] * 7, in_sync_replica_ids=[])
+    replication.refused["a", 1] = "none of the replicas [1, 2] is in service: start one"
+    question = kraft("partition", "transfer-leader", "--unclean").err
+    assert "Elect a leader for 7 partitions (a-0, a-1, a-2, a-3, a-4, ...) that" in question
+    ended = kraft("partition", "transfer-leader", "--unclean", "-y")
+    assert [2, 2, 2, 1] == [len(election["partitions"]) for election in replication.elections]
+    assert (1, 6) == (ended.code, ended.out.count("broker 1 leads"))
+    assert "1 partition got no leader\nkraft: a-1: none of the replicas" in ended.err
+
+
+def test_an_unclean_election_says_what_makes_it_needless(kraft, replication):
+    replication.place("a", (1, 2))
+    assert (0, "Every partition has a leader.\n", "") == kraft("partition", "transfer-leader", "--unclean")
+    assert "[]\n" == kraft("partition", "transfer-leader", "a", "--unclean", "--format", "json").out
+    assert 3 == kraft("partition", "transfer-leader", "b", "--unclean").code
+    assert "has no partition 4" in kraft("partition", "transfer-leader", "a-4", "--unclean").err
+    replication.place("b", (1, 2), in_sync_replica_ids=[], eligible_leader_replica_ids=[2])
+    question = kraft("partition", "transfer-leader", "--unclean").err
+    assert "Starting broker 2 would give 1 partition a leader with all records." in question
+    assert [] == replication.elections
 
 
 # -- brokers ----------------------------------------------------------------------------------------------------------
