@@ -283,13 +283,19 @@ class LogDirectories:
     def reasons(self) -> list[str]:
         """What is wrong with this broker's disks, one line each; `space` knows the full ones."""
         offline = [_offline_reason(directory) for directory in self._directories if directory.is_offline]
-        damaged = [
+        return offline + [self._damage_reason(log) for log in self.logs() if log.damaged_from is not None]
+
+    def _damage_reason(self, log: PartitionLog) -> str:
+        reason = (
             f"{log.name} on broker {self._config.node_id} is damaged from offset {log.damaged_from} on: what is intact "
             "is served, writes are refused; see `kraft log verify`"
-            for log in self.logs()
-            if log.damaged_from is not None
-        ]
-        return offline + damaged
+        )
+        if log.damaged_from != log.log_end_offset or any(segment.gaps for segment in log.segments):
+            return reason
+        return (
+            f"{reason}. Only its end is missing, as in a folder from a backup. If no other replica takes over, accept "
+            f"the loss: stop this node, delete {self._homes[log.key].recovery_points_path}, and start it"
+        )
 
     def _on_failure(self, path: str, error: OSError) -> None:
         self._log.error("log directory offline", path=path, error=str(error))

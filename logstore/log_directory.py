@@ -107,6 +107,11 @@ class LogDirectory:
         return self._disk.failure is not None
 
     @property
+    def recovery_points_path(self) -> str:
+        """The file that says how far each log was synced. Without it, a start reads all logs as they are."""
+        return f"{self.path}/{RECOVERY_POINT_FILE}"
+
+    @property
     def open_files(self) -> int:
         """The number of descriptors that the logs hold open."""
         return len(self._disk.open_files)

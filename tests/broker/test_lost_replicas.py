@@ -2,6 +2,8 @@
 
 import asyncio
 import errno
+import os
+import re
 import shutil
 import threading
 import time
@@ -133,6 +135,28 @@ async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_e
         await three.send(topic_id, b"c")
         assert [b"a", b"b", b"c"] == await values(await three.leading(topic_id))
         await three.all_in_sync(topic_id)
+
+
+async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that_health_names(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as three:
+        topic_id = await create(three.nodes[1], "pay", replication_factor=1)
+        await three.send(topic_id, b"a")
+        leader = three.state(topic_id).leader
+        folder = (await three.replica(leader, topic_id)).log.folder
+        shutil.copytree(folder, tmp_path / "backup")
+        await three.send(topic_id, b"b")
+        await three.stop(leader)
+        shutil.rmtree(folder)
+        shutil.copytree(tmp_path / "backup", folder)
+        await three.start(leader)
+        (path,) = re.findall(
+            r"stop this node, delete (\S+), and start it", " ".join(three.nodes[leader].health().reasons)
+        )
+        await three.stop(leader)
+        os.unlink(path)  # noqa: PTH108 - a moment's work on the test's loop
+        await three.start(leader)
+        assert 1 == await three.send(topic_id, b"c")
+        assert [b"a", b"c"] == await values(await three.leading(topic_id))
 
 
 async def test_s1_s3_a_damaged_follower_does_not_rejoin_by_fetches_from_before_the_damage(tmp_path: Path) -> None:
