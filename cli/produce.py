@@ -12,7 +12,7 @@ from cli.client.http_client import HttpClient
 from cli.completion import complete_topics
 from cli.records.line_source import NEWLINE, Line, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import ProduceOptions, Producer, Receipts
-from cli.records.record_format import DocumentFormat
+from cli.records.record_documents import DocumentFormat
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -35,7 +35,7 @@ from wire.compression import Compression
     type=click.Choice(["lines", "ndjson"]),
     default="lines",
     show_default=True,
-    help="ndjson: each line is a record as kraft consume --format ndjson prints it.",
+    help="ndjson: each line is a record as kraft consume --format ndjson, kcat -J or a stream prints it.",
 )
 @click.option("--by-key", is_flag=True, help="With ndjson: choose partitions by key, not from the lines.")
 @click.option("-D", "--delimiter", metavar="TEXT", help="End records at TEXT, not at a newline: \\0, \\r\\n, ;")
@@ -137,7 +137,7 @@ def _parser(*, key: str | None, key_separator: str | None, null_marker: str | No
     if input_format == "ndjson":
         if (key, key_separator, null_marker) != (None, None, None):
             raise click.UsageError("-k, -K and --null-marker are for plain lines: ndjson has a key in each line.")
-        return DocumentFormat()
+        return DocumentFormat(current().notice)
     if key is not None and key_separator is not None:
         raise click.UsageError("-k gives all records one key, -K takes it from the line: use one of them.")
     return LineFormat(

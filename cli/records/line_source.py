@@ -5,6 +5,7 @@ Messages number the records from 1.
 """
 
 import os
+import re
 import select
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -19,6 +20,7 @@ RUN_RECORDS: Final = 10_000
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
 LINGER_S: Final = 0.005
 NEWLINE: Final = b"\n"
+_PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
 
 
 class Line(NamedTuple):
@@ -51,12 +53,14 @@ class LineFormat(NamedTuple):
     key_separator: bytes | None = None
     null_marker: bytes | None = None
 
-    def parse(self, number: int, text: bytes) -> Line:
-        """The record of one line; raises Failure if it lacks the key separator."""
+    def parse(self, number: int, text: bytes) -> Line | None:
+        """The record of one line. Without the key separator a blank line has none, and another raises Failure."""
         key, value = self.key, text
         if self.key_separator is not None:
             key, found, value = text.partition(self.key_separator)
             if not found:
+                if not text.strip():
+                    return None
                 separator = self.key_separator.decode(errors="replace")
                 raise Failure(f"line {number} has no key separator {separator!r}: {text[:60].decode(errors='replace')}")
         if self.null_marker is not None:
@@ -65,8 +69,8 @@ class LineFormat(NamedTuple):
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
         """A hint at an option that the first line seems to need."""
-        if first.startswith(b'{"topic_name": "'):
-            return "the lines are documents of kraft consume --format ndjson: --input ndjson converts them back"
+        if _PRINTED_RECORD.match(first):
+            return "the lines are records of kraft consume, kcat or a stream: --input ndjson converts them back"
         return advice(first, delimiter, encoding)
 
 

@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.records.line_source import LineFormat, Splitter, runs
-from cli.records.record_format import ConsumedRecord, DocumentFormat, json_document
+from cli.records.line_source import Line, LineFormat, Splitter, runs
+from cli.records.record_documents import DocumentFormat
+from cli.records.record_format import ConsumedRecord, json_document
 from cli.terminal.failure import Failure
 from wire.record_batch import build_batch, iterate_batches
 
@@ -72,8 +73,11 @@ def test_partitions_missing_in_the_topic_are_replaced_by_key_on_request(kraft, c
         (b'{"key":"k"}', "value is missing"),
         (b'{"value":"x","valeu":"y"}', "valeu is none of"),
         (b'{"value":"x","value":"y"}', "value is given twice"),
-        (b'{"value":{"n":1}}', "value must be text, null or"),
-        (b'{"value":5}', "value must be text, null or"),
+        (b'{"order":1,"total":5}', "leave out --input ndjson"),
+        (b'{"event":"start","id":"a7"}', "leave out --input ndjson"),
+        (b'{"topic":"t","payload":"x"}', "leave out --input ndjson"),
+        (b'{"value":{"type":"STRING","data":"a","size":9}}', "only the beginning"),
+        (b'{"key":null,"payload":"x","headers":["a"]}', "names and values"),
         (b'{"value":{"base64":"?"}}', "value is not valid base64"),
         (b'{"value":"\\ud800"}', "half of a surrogate pair"),
         (b'{"value":"x","headers":{"a":"b"}}', "headers must be a list"),
@@ -198,3 +202,49 @@ def test_a_character_may_come_in_two_pieces():
     os.close(writer)
     assert [(2, b"y")] == [(line.number, line.value) for run in found for line in run]
     os.close(reader)
+
+
+@pytest.mark.parametrize(
+    ("line", "record"),
+    [
+        (b'{"key": 7, "value": {"total": 1.50, "a": ["\\u00e9"]} }', (b"7", b'{"total": 1.50, "a": ["\\u00e9"]}')),
+        (b'{"value":1e400,"k\\u0065y":false}', (b"false", b"1e400")),
+        (
+            (
+                b'{"topic":"t","partition":1,"offset":1,"tstype":"create","ts":5,"broker":1,'
+                b'"headers":["a","b","n",null],"key":"\xff\\u0001","payload":"\xfe\xc3\xa9"}'
+            ),
+            (b"\xff\x01", b"\xfe\xc3\xa9", (("a", b"b"), ("n", None)), 5, 1),
+        ),
+        (
+            (
+                b'{"partition_id":1,"offset":0,"timestamp":5,"timestamp_type":"CREATE_TIME","headers":[{"name":"a",'
+                b'"value":"Yg=="}],"key":{"type":"BINARY","data":"/wE="},"value":{"type":"JSON","data":{"a":1.0}}}'
+            ),
+            (b"\xff\x01", b'{"a":1.0}', (("a", b"b"),), 5, 1),
+        ),
+        (
+            b'data: {"timestamp_type":"CREATE_TIME","headers":[{"name":"a","value":"Yg=="}],"key":null,"value":null}',
+            (None, None, (("a", b"b"),)),
+        ),
+    ],
+)
+def test_json_and_the_lines_of_kcat_and_of_streams_are_records(line, record):
+    assert Line(1, *record) == DocumentFormat().parse(1, line)
+
+
+def test_the_events_of_a_stream_are_no_records_and_a_gap_is_reported(kraft, cluster):
+    cluster.add_topic("a", 1)
+    record = b'{"timestamp_type":"CREATE_TIME","value":{"type":"STRING","data":"v"}}'
+    lines = b'{"event":"start","id":"0,0"}\n%b\n\n{"event":"end","id":"1,0","reason":"finished"}\n' % record
+    assert (0, "") == kraft("produce", "a", "--input", "ndjson", stdin=lines)[::2]
+    events = b'retry: 1000\nid: 0\n\nevent: gap\nid: 1\ndata: {"message":"too large"}\n\ndata: %b\n\n' % record
+    ended = kraft("produce", "a", "--input", "ndjson", stdin=events)
+    assert (0, "line 6: the stream lacks records: too large\n") == ended[::2]
+    assert ["v", "v"] == cluster.values("a")
+
+
+def test_blank_lines_among_keys_and_values_are_no_records(kraft, cluster):
+    cluster.add_topic("a", 1)
+    assert 0 == kraft("produce", "a", "-K", ":", stdin=b"a:1\n\nb:2\n \r\n\n").code
+    assert ["1", "2"] == cluster.values("a")
