@@ -20,6 +20,7 @@ from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import Image, Partition, Topic
 from metadata.locations import Locations, location_of, spread_of
+from metadata.topic_names import INTERNAL_TOPICS
 
 NAMED_MAX: Final = 5
 """How many partitions a reason names; the lists have all."""
@@ -29,7 +30,8 @@ NamedPartition = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """The cluster is healthy if there are no reasons against it. Partitions are sorted by (topic name, partition).
+    """The cluster is healthy if there are no reasons against it. Partitions are sorted by (topic name, partition),
+    internal topics last.
 
     `at_min_in_sync`, `reassigning` and `on_one_machine` are information, not reasons.
     """
@@ -63,7 +65,7 @@ def health_of(
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
     full_disks = known_full_disks(troubles, view)
     found = _Survey(image, troubles, {disk.broker_id for disk in full_disks})
-    for topic in sorted(image.topics.values(), key=lambda topic: topic.name):
+    for topic in sorted(image.topics.values(), key=lambda topic: (topic.name in INTERNAL_TOPICS, topic.name)):
         minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
         for index, partition in enumerate(topic.partitions):
             found.look_at(topic, index, partition, minimum)
@@ -147,9 +149,9 @@ class _Survey:
     def reasons(self) -> Iterable[str]:
         to_start = self.fenced - running_brokers(self.troubles)
         if needed := sorted(to_start & self.holding):
-            yield f"brokers {needed} are fenced: start them"
+            yield f"{_nodes_are(needed)} down: start {'it' if len(needed) == 1 else 'them'}"
         if unneeded := sorted(to_start - self.holding):
-            yield f"brokers {unneeded} are fenced and hold nothing: start them, or unregister those that are gone"
+            yield f"{_nodes_are(unneeded)} down, without replicas: start or unregister each"
         if self.leaderless:
             yield f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint()}"
         if self.lost:
@@ -200,3 +202,8 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
         "directory is gone or older. Put the newest directory back, or go on with what is there: "
         f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )
+
+
+def _nodes_are(node_ids: list[int]) -> str:
+    *most, last = map(str, node_ids)
+    return f"nodes {', '.join(most)} and {last} are" if most else f"node {last} is"

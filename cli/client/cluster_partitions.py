@@ -144,8 +144,8 @@ def check_brokers(brokers: Sequence[Row], ids: Collection[int], *, must_serve: b
             there = ", ".join(map(str, known))
             raise Failure(f"there is no broker {broker_id}: registered are {there}", ExitCode.NOT_FOUND)
         if must_serve and not in_service(broker):
-            what = "fenced (it is down, or just starting)" if broker["is_fenced"] else "stopping"
-            raise Failure(f"broker {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
+            what = "down, or just starting" if broker["is_fenced"] else "stopping"
+            raise Failure(f"node {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
 
 
 def in_service(broker: Mapping[str, Any]) -> bool:

@@ -16,7 +16,7 @@ from cli.partitions.reassignment_plan import Move
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.progress import StatusLine
-from cli.terminal.rendering import count
+from cli.terminal.rendering import count, nodes_text
 
 POLL_MIN_S: Final = 0.05
 POLL_MAX_S: Final = 1.0
@@ -150,4 +150,4 @@ class ReassignmentWatch:
         """Name the target brokers that are fenced, the likely reason for a delay."""
         wanted = {broker for key in self._waiting for broker in self._moves[key].replicas}
         away = [b["broker_id"] for b in list_brokers(self._client) if b["is_fenced"] and b["broker_id"] in wanted]
-        return f" (broker {', '.join(map(str, away))} is fenced)" if away else ""
+        return f" ({nodes_text(away)} down)" if away else ""

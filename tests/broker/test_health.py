@@ -42,7 +42,7 @@ def test_a_dead_broker_is_named_with_its_partitions():
     world = cluster()
     stop_brokers(world, 3)
     found = health(world)
-    assert ["brokers [3] are fenced: start them", "2 partitions (pay-0, pay-1) are under-replicated"] == found.reasons
+    assert ["node 3 is down: start it", "2 partitions (pay-0, pay-1) are under-replicated"] == found.reasons
     assert [("pay", 0, 3), ("pay", 1, 3)] == found.offline_replicas
     assert found.under_replicated == found.at_min_in_sync
     assert [] == found.leaderless == found.under_min_in_sync
@@ -119,7 +119,7 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
     world = World(brokers=2)
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1,),)))
     world.pass_time(SESSION_MS + 1000, alive=(1,))
-    advice = "brokers [2] are fenced and hold nothing: start them, or unregister those that are gone"
+    advice = "node 2 is down, without replicas: start or unregister each"
     assert [advice] == health(world).reasons
 
 
@@ -162,7 +162,7 @@ def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
     ):
         assert [reason, partitions] == health(world, view=view(troubles=troubles)).reasons
     outdated = view(troubles=ClusterTroubles(hanging=(3,)), has_controller_session=False)
-    assert ["brokers [3] are fenced: start them", partitions] == health(world, view=outdated).reasons
+    assert ["node 3 is down: start it", partitions] == health(world, view=outdated).reasons
 
 
 def test_a_node_with_long_waiting_requests_is_named():

@@ -133,7 +133,7 @@ function withGaps(samples) {
 }
 
 function nodeCell(one) {
-  const state = one.is_fenced ? badge("out of service", "bad") : one.is_draining ? badge("stopping", "warning") : badge("in service", "good");
+  const state = one.is_fenced ? badge("down", "bad") : one.is_draining ? badge("stopping", "warning") : badge("in service", "good");
   return [`${one.broker_id} `, state, " ", one.isController && badge("controller")];
 }
 
