@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cli.client.bootstrap import Server, default_cluster, servers
+from cli.client.bootstrap import Server, default_cluster_of, folder_cluster, names_servers, servers
 from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import chosen_access
 from cli.local.data_directory import HOST, read_cluster
@@ -65,12 +65,12 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
 
 
 def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> list[Path]:
-    """The configuration files to examine; none if the operator names another cluster with -b."""
+    """The configuration files to examine; none if the operator names another cluster."""
     if given:
         return [Path(file) for file in given]
     if "bootstrap_servers" in invocation.typed:
         return []
-    cluster = read_cluster(directory)
+    cluster = default_cluster_of(servers(invocation)) if names_servers(invocation) else read_cluster(directory)
     found = [] if cluster is None else [node.config_file for node in cluster.nodes]
     return [INSTALLED, *found] if os.access(INSTALLED, os.R_OK) else found
 
@@ -112,8 +112,7 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
 def _servers(invocation: Invocation, configs: Sequence["NodeConfig"]) -> list[Server]:
     """The cluster's listeners: those that the operator named, else those of the examined nodes."""
     chosen = chosen_access(invocation)
-    is_named = invocation.bootstrap_servers is not None or chosen.kafka_servers is not None
-    if is_named or not configs or default_cluster() is not None:
+    if names_servers(invocation) or not configs or folder_cluster(invocation) is not None:
         return servers(invocation)
     found = []
     for config in configs:

@@ -8,12 +8,14 @@ cli/status_report.py formats the result.
 import contextlib
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
-from cli.client.bootstrap import local_servers, servers
+from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at, servers
 from cli.client.cluster_partitions import (
     INTERNAL_TOPICS,
     PARTITIONS,
@@ -34,10 +36,10 @@ from cli.cluster import read_version
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, read_cluster, require_cluster
 from cli.local.secure_settings import present_access
-from cli.status_report import lines
+from cli.status_report import lines, nodes_called_down
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
-from cli.terminal.rendering import print_document
+from cli.terminal.rendering import nodes_text, print_document
 from cli.terminal.watching import WatchableCommand, watch, watch_option
 
 TIMEOUT_S: Final = 5.0
@@ -45,6 +47,7 @@ CERTIFICATE_DAYS_MIN: Final = 30
 """With less left, the certificate of a node is a problem."""
 SHOWN_MAX: Final = 10
 """Partitions listed per problem; the counts cover all."""
+LAST_PARTITION: Final = 999_999
 COUNTS: Final = ("topics_count", "partitions_count", *(trouble.counted_in for trouble in TROUBLES))
 
 
@@ -57,19 +60,19 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     Only partitions with problems are listed, the worst first; kraft partition list shows all. --format wide adds
     addresses and log files. Exit code 5 means that there is a problem.
 
-    The command shows the cluster in --data-dir. With -b, or without such a cluster, it asks a node, which may run under
-    systemd or on another machine.
+    It shows the cluster of -b or --command-config, else that in --data-dir, else that of the node at 127.0.0.1:8082.
+    The last line says which.
     """
     invocation = current()
     timeout_s = invocation.timeout_s or TIMEOUT_S
     directory = Path(data_directory)
-    if _local_cluster(invocation, directory) is not None:
+    if (cluster := _local_cluster(invocation, directory)) is not None:
         chosen = chosen_access(invocation)
         if chosen.login is not None:
             chosen.login.read_password()  # may ask for it
         watch(
             watch_s,
-            lambda: _print(invocation, gather(require_cluster(directory), timeout_s=timeout_s, chosen=chosen)),
+            lambda: _print(invocation, gather(require_cluster(cluster.directory), timeout_s=timeout_s, chosen=chosen)),
         )
         return
     client = HttpClient(servers(invocation), timeout_s=timeout_s)
@@ -89,17 +92,24 @@ def _print(invocation: Invocation, document: dict[str, Any]) -> None:
 
 
 def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | None:
-    """The cluster in --data-dir, or None if the command must ask a node."""
-    if "bootstrap_servers" in invocation.typed:
+    """The cluster of `kraft up` if that is the one that commands use now; None if the command must ask a node.
+
+    The address of a node that does not run may belong to another cluster.
+    """
+    if not names_servers(invocation):
+        is_named = click.get_current_context().get_parameter_source("data_directory") is not ParameterSource.DEFAULT
+        return require_cluster(directory) if is_named else read_cluster(directory)
+    named = servers(replace(invocation, quiet=True))
+    if "bootstrap_servers" in invocation.typed or (cluster := default_cluster_of(named)) is None:
         return None
-    source = click.get_current_context().get_parameter_source("data_directory")
-    return (read_cluster if source is click.core.ParameterSource.DEFAULT else require_cluster)(directory)
+    return cluster if any(node_process.running_pid(node) for node in nodes_at(cluster, named[:1])) else None
 
 
 def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OPEN) -> dict[str, Any]:
     """Collect the status of a local cluster; what no node answered is None."""
     nodes = [_node_row(node) for node in cluster.nodes]
-    answering = [node for node, row in zip(cluster.nodes, nodes, strict=True) if row["pid"]]
+    running = [(node, row) for node, row in zip(cluster.nodes, nodes, strict=True) if row["pid"]]
+    answering = [node for node, _ in sorted(running, key=lambda pair: pair[1]["state"] != "ready")]
     document = _document(cluster.cluster_id, str(cluster.directory), nodes)
     if answering:
         client = HttpClient(local_servers(cluster, answering, chosen=chosen), timeout_s=timeout_s)
@@ -117,31 +127,53 @@ def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OP
 
 
 def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> dict[str, Any]:
-    """Collect the status from a node of `-b`, or from the one at the default port."""
-    try:
-        (found,) = client.get_list("/v3/clusters")
-        document = _document(found["cluster_id"], None, [])
+    """Collect the status from the first node that knows it; one that is cut off from the others is a problem."""
+    documents: dict[str, dict[str, Any]] = {}
+    failure: Failure | None = None
+    for _ in range(len(client.servers)):
         try:
-            client.request("GET", "/readyz", retry=False)
-            _add_cluster_facts(document, client)
-        except Failure as failure:
-            if failure.exit_code is ExitCode.DENIED:
+            document = _ask_node(client)
+        except Failure as failed:
+            failure = failed
+            if failed.exit_code is not ExitCode.UNAVAILABLE and not documents:
                 raise
-            reasons = failure.document.get("reasons") if isinstance(failure, RequestFailure) else None
-            text = f"the node at {client.server} is not ready: {'; '.join(reasons)}" if reasons else failure.message
-            document["reasons"].append(text)
-    except Failure as failure:
-        if invocation.bootstrap_servers is None and failure.exit_code is ExitCode.UNAVAILABLE:
+            if not isinstance(failed, RequestFailure):
+                break  # the client has tried all servers
+        else:
+            if documents.setdefault(document["server"], document) is not document or document["nodes"]:
+                break
+        client.next_server()
+    if not documents:
+        assert failure is not None, "a node answers or fails"
+        if not names_servers(invocation):
             require_cluster(directory)  # raises its own Failure if there is no local cluster
-        raise
-    document["healthy"] = not document["reasons"]
-    return document
+        raise failure
+    *_, last = documents.values()
+    reasons = [reason for document in documents.values() for reason in document["reasons"]]
+    return last | {"reasons": reasons, "healthy": not reasons}
+
+
+def _ask_node(client: HttpClient) -> dict[str, Any]:
+    """The status as the first node that answers has it; without nodes if it is not ready."""
+    (found,) = client.get_list("/v3/clusters")
+    document = _document(found["cluster_id"], None, [])
+    try:
+        client.request("GET", "/readyz", retry=False)
+        _add_cluster_facts(document, client)
+    except Failure as failure:
+        if failure.exit_code is ExitCode.DENIED:
+            raise
+        reasons = failure.document.get("reasons") if isinstance(failure, RequestFailure) else None
+        text = f"the node at {client.server} is not ready: {'; '.join(reasons)}" if reasons else failure.message
+        document["reasons"].append(text)
+    return document | {"server": str(client.server)}
 
 
 def _document(cluster_id: str, data_directory: str | None, nodes: list[dict[str, Any]]) -> dict[str, Any]:
     return {
         "cluster_id": cluster_id,
         "data_dir": data_directory,
+        "server": None,
         "healthy": None,
         "reasons": [],
         "hints": [],
@@ -189,8 +221,7 @@ def _local_reasons(nodes: list[dict[str, Any]]) -> list[str]:
     down = [row["node_id"] for row in nodes if row["state"] == "down"]
     reasons = []
     if down:
-        named = ", ".join(map(str, down))
-        reasons.append(f"node{'s' if len(down) > 1 else ''} {named} {'are' if len(down) > 1 else 'is'} down: kraft up")
+        reasons.append(f"{nodes_text(down)} down: kraft up")
     soon = _date(time.time() + CERTIFICATE_DAYS_MIN * 86_400)
     reasons += [
         f"the certificate of node {row['node_id']} ends on {row['certificate_ends']}: kraft up renews it"
@@ -211,9 +242,9 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     document["metadata_version"] = read_version(client)
     health = client.get(f"{CLUSTER}/health?limit=1")
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
-    fenced = health.get("fenced_brokers") or []
-    known = f"brokers {fenced} are fenced" if {*fenced} <= away else None  # already in the reasons
-    document["reasons"] += [text for text in health.get("reasons", ()) if known is None or not text.startswith(known)]
+    for reason in health.get("reasons", ()):
+        if not (down := nodes_called_down(reason)) or not away.issuperset(down):  # else it is in the reasons already
+            document["reasons"].append(reason)
     document |= {name: health.get(name) for name in COUNTS}
     document["internal_topics"] = _internal_topics(client)
     nodes = document["nodes"]
@@ -285,18 +316,27 @@ def _holdings(broker: Row) -> dict[str, Any]:
 
 
 def _troubled_partitions(document: dict[str, Any], client: HttpClient) -> list[Row]:
-    """The first partitions with each problem, the worst problem first."""
+    """The first partitions with each problem: those of users before internal ones, the worst problem first."""
     found: dict[tuple[str, int], Row] = {}
     for trouble in TROUBLES:
         if document[trouble.counted_in]:
-            page = client.get(f"{PARTITIONS}?state={trouble.state}&limit={SHOWN_MAX}")["data"]
-            found |= {key_of(row): without_links(row) for row in page}
+            found |= {key_of(row): without_links(row) for row in _first_partitions(client, trouble.state)}
     return sorted(found.values(), key=_severity)
 
 
-def _severity(row: Row) -> tuple[int, str, int]:
+def _first_partitions(client: HttpClient, state: str) -> list[Row]:
+    """Nodes list by name, so the many partitions of an internal topic can fill a page before those of users."""
+    path = f"{PARTITIONS}?state={state}&limit={SHOWN_MAX}"
+    rows: list[Row] = client.get(path)["data"]
+    for name in sorted(INTERNAL_TOPICS):
+        if len(rows) >= SHOWN_MAX and rows[-1]["topic_name"] == name:
+            rows += client.get(f"{path}&after={name}/{LAST_PARTITION}")["data"]
+    return sorted(rows, key=lambda row: row["topic_name"] in INTERNAL_TOPICS)[:SHOWN_MAX]
+
+
+def _severity(row: Row) -> tuple[bool, int, str, int]:
     worst = 0 if row["leader_id"] is None else 1 if row["is_under_min_isr"] else 2 if row["is_under_replicated"] else 3
-    return worst, row["topic_name"], row["partition_id"]
+    return row["topic_name"] in INTERNAL_TOPICS, worst, row["topic_name"], row["partition_id"]
 
 
 def _mark_draining(nodes: list[dict[str, Any]], troubled: list[Row]) -> None:

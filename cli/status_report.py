@@ -3,6 +3,7 @@
 It fits into 80 columns if ids and names are short. Colours add no information.
 """
 
+import re
 import sys
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +19,12 @@ from cli.terminal.invocation import wants_colour
 from cli.terminal.rendering import Column, count, fitting_columns, table_lines, terminal_columns
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red", "fenced": "red"}
+
+
+def nodes_called_down(reason: str) -> list[int]:
+    """The nodes of a reason that says they are down, in the words of this release or of an older one."""
+    found = re.match(r"nodes? [\d, and]+ (is|are) down|brokers \[[\d, ]+\] are fenced", reason)
+    return [] if found is None else [int(number) for number in re.findall(r"\d+", found[0])]
 
 
 def _in_sync(row: Mapping[str, Any]) -> str | None:
@@ -65,7 +72,9 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
         yield from _wrap(reason, indent="  - ")
     yield ""
     columns = [column for column in NODES if document["data_dir"] or column.value not in ("pid", "log_file")]
-    yield from _table(columns, document["nodes"], wide=wide)
+    down = {node_id for reason in document["reasons"] for node_id in nodes_called_down(reason)}
+    nodes = [row | {"state": "down"} if row["node_id"] in down else row for row in document["nodes"]]
+    yield from _table(columns, nodes, wide=wide)
     if troubled := document["troubled_partitions"]:
         yield ""
         yield from _table(PARTITIONS, troubled, wide=wide)
@@ -78,6 +87,7 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
     for hint in document["hints"]:
         yield from _wrap(hint, indent="")
     place = f"Data: {display_path(Path(document['data_dir']))}  " if document["data_dir"] else ""
+    place += f"Asked: {document['server']}  " if document["server"] else ""
     place += f"Cluster: {document['cluster_id']}"
     summary = _summary(document)
     yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from broker.configuration.saved_text import NotTextError, decode_text
 from cli.client.bootstrap import keep_password
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, segment
@@ -112,8 +113,10 @@ def _new_password(invocation: Invocation, name: str, *, file: str | None, is_ran
         return secrets.token_urlsafe(RANDOM_BYTES)
     if file == STDIN:
         try:
-            line = sys.stdin.buffer.readline().rstrip(b"\r\n").decode()
-        except UnicodeDecodeError:
+            read = sys.stdin.buffer.readline()
+            read += sys.stdin.buffer.read() if b"\0" in read else b""  # in UTF-16 a newline has two bytes
+            line = decode_text(read).partition("\n")[0]
+        except NotTextError:
             raise Failure("the password on stdin is not UTF-8") from None
         if not line:
             raise Failure("no password on stdin")

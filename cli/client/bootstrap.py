@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from broker.file_writing import write_file
 from cli.client.login import OPEN, Login, ServerAccess, chosen_access
-from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_cluster
+from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_cluster, require_cluster
 from cli.local.ports import FIRST_HTTP_PORT, usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
@@ -39,17 +39,47 @@ class Server(NamedTuple):
 
 
 def servers(invocation: Invocation) -> list[Server]:
-    """The listeners to try, in this order; never empty."""
+    """The listeners to try, in this order; never empty. Every command chooses its cluster by this rule."""
     chosen = chosen_access(invocation)
-    if invocation.bootstrap_servers is not None or chosen.kafka_servers is not None:
+    if names_servers(invocation):
         found = with_access(_named_servers(invocation.bootstrap_servers, chosen), readable_cluster(), chosen)
         for server in found:
             if server.access.login is not None and server.scheme == "http" and server.host not in LOOPBACK_HOSTS:
                 invocation.notice(f"kraft: {server} gets the password unencrypted; use https:// if it has it")
         return found
-    if (cluster := default_cluster()) is not None:
+    if (cluster := folder_cluster(invocation)) is not None:
         return local_servers(cluster, chosen=chosen)
     return [Server("http", HOST, FIRST_HTTP_PORT, chosen)]
+
+
+def names_servers(invocation: Invocation) -> bool:
+    """Whether addresses choose the cluster, and not a folder. Only a typed `-b` precedes a typed `--data-dir`."""
+    if invocation.data_directory is not None:
+        return "bootstrap_servers" in invocation.typed
+    return invocation.bootstrap_servers is not None or chosen_access(invocation).kafka_servers is not None
+
+
+def folder_cluster(invocation: Invocation) -> LocalCluster | None:
+    """The cluster that a command means if it names no servers; raises Failure if `--data-dir` has none."""
+    return default_cluster() if invocation.data_directory is None else require_cluster(Path(invocation.data_directory))
+
+
+def default_cluster_of(found: Iterable[Server]) -> LocalCluster | None:
+    """The cluster that `kraft up` would start, if one of these servers has the address of one of its nodes."""
+    cluster = readable_cluster()
+    return cluster if cluster is not None and nodes_at(cluster, found) else None
+
+
+def nodes_at(cluster: LocalCluster, found: Iterable[Server]) -> list[LocalNode]:
+    """The nodes that have the address of one of these servers."""
+    places = {(server.host, server.port) for server in found}
+    return [
+        node for node in cluster.nodes if any((host, node.http_port) in places for host in (*LOOPBACK_HOSTS, node.host))
+    ]
+
+
+def is_default_address(found: Sequence[Server]) -> bool:
+    return [(HOST, FIRST_HTTP_PORT)] == [(server.host, server.port) for server in found]
 
 
 def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[Server]:
@@ -59,11 +89,18 @@ def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[
     found = [
         parse_server(one if "://" in one else f"{scheme}://{one}") for one in map(str.strip, text.split(",")) if one
     ]
-    if bootstrap_servers is None:
-        found = [server._replace(port=usual_http_port(server.port) or server.port) for server in found]
     if not found:
-        raise Failure("-b is empty: name an HTTP listener, such as 127.0.0.1:8082", ExitCode.USAGE)
-    return found
+        empty = "-b" if bootstrap_servers is not None else "bootstrap.servers in --command-config"
+        raise Failure(f"{empty} is empty: name an HTTP listener, such as 127.0.0.1:8082", ExitCode.USAGE)
+    return found if bootstrap_servers is not None else [_beside(server, readable_cluster()) for server in found]
+
+
+def _beside(kafka: Server, cluster: LocalCluster | None) -> Server:
+    """The HTTP listener beside a Kafka listener: that of a node on this machine, else at the usual distance."""
+    for node in () if cluster is None else cluster.nodes:
+        if node.kafka_port == kafka.port and kafka.host in (*LOOPBACK_HOSTS, node.host):
+            return kafka._replace(port=node.http_port)
+    return kafka._replace(port=usual_http_port(kafka.port) or kafka.port)
 
 
 def default_cluster() -> LocalCluster | None:

@@ -1,4 +1,4 @@
-"""Reads Kafka's client properties (`--command-config`): the user, the password and the authority to trust."""
+"""Reads the client properties of Java or librdkafka (`--command-config`): servers, login and the authority to trust."""
 
 import re
 from dataclasses import dataclass, field
@@ -12,6 +12,14 @@ from cli.terminal.failure import ExitCode, Failure
 _PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 _LOGIN: Final = re.compile(r"""\b(username|password)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""")
+_OF_LIBRDKAFKA: Final = re.compile(
+    r"^[ \t]*(sasl\.username|sasl\.password|ssl\.ca\.location)[ \t]*=(.*)$", re.MULTILINE
+)
+"""Its files have no escapes."""
+_SYNONYMS: Final = {"metadata.broker.list": "bootstrap.servers", "sasl.mechanisms": "sasl.mechanism"}
+_NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
+"""If these were misspelled and ignored, a command would go to another cluster, or without encryption."""
+_LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,10 +42,13 @@ class ClientProperties:
 def read_client_properties(path: Path) -> ClientProperties:
     """Read the file; raises Failure for one that can't be used, without its content."""
     try:
-        found = {setting.key: setting.value for setting in properties_settings(read_text(path), path)}
+        found = _read(path)
     except ConfigError as error:
         raise Failure(str(error), ExitCode.USAGE) from None
-    protocol = found.get("security.protocol", "PLAINTEXT").upper()
+    addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
+    is_encrypted = any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses))
+    implied = ("SASL_SSL" if "sasl.mechanism" in found else "SSL") if is_encrypted else "PLAINTEXT"
+    protocol = found.get("security.protocol", implied).upper()
     if protocol not in _PROTOCOLS:
         raise Failure(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}", ExitCode.USAGE)
     user, password = _login(path, found) if protocol.startswith("SASL") else (None, "")
@@ -49,16 +60,35 @@ def read_client_properties(path: Path) -> ClientProperties:
             "keytool -exportcert -rfc, and set ssl.truststore.type=PEM",
             ExitCode.USAGE,
         )
+    if not location and found.get("ssl.ca.location") != "probe":  # librdkafka's word for those of the system
+        location = found.get("ssl.ca.location")
     file = Path(location) if location else None
-    authority = found.get("ssl.truststore.certificates")
-    return ClientProperties(protocol, user, password, file, authority, found.get("bootstrap.servers"))
+    authority = found.get("ssl.truststore.certificates") or found.get("ssl.ca.pem")
+    servers = _LISTENER_NAME.sub("", addresses) if "bootstrap.servers" in found else None
+    return ClientProperties(protocol, user, password, file, authority, servers)
+
+
+def _read(path: Path) -> dict[str, str]:
+    text = read_text(path)
+    found = {key: value.strip() for key, value in _OF_LIBRDKAFKA.findall(text)}
+    for setting in properties_settings(_OF_LIBRDKAFKA.sub("", text), path):
+        found[_SYNONYMS.get(setting.key, setting.key)] = setting.value
+    for key in found:
+        meant = "bootstrap.servers" if "bootstrap" in key.lower() else "security.protocol"
+        if _NEEDED.fullmatch(key) and meant not in found:
+            raise ConfigError(f"{path}: {key}: expected {meant}, as in kraft client-config --for java or librdkafka")
+    return found
 
 
 def _login(path: Path, found: dict[str, str]) -> tuple[str, str]:
-    mechanism = found.get("sasl.mechanism", "GSSAPI")
+    mechanism = found.get("sasl.mechanism", "GSSAPI").upper()
     if mechanism not in _MECHANISMS:
         known = ", ".join(_MECHANISMS)
         raise Failure(f"{path}: sasl.mechanism={mechanism}: kraft logs in with a password ({known})", ExitCode.USAGE)
+    if "sasl.username" in found and "sasl.jaas.config" not in found:
+        if not found["sasl.username"] or "sasl.password" not in found:
+            raise Failure(f"{path}: a login needs sasl.username and sasl.password", ExitCode.USAGE)
+        return found["sasl.username"], found["sasl.password"]
     parts = {
         name: re.sub(r"\\(.)", r"\1", double or single or plain)
         for name, double, single, plain in _LOGIN.findall(found.get("sasl.jaas.config", ""))

@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 import click
 
-from cli.client.bootstrap import Server, servers
+from cli.client.bootstrap import Server, default_cluster_of, is_default_address, servers
 from cli.client.login import Login
 from cli.local.data_directory import ADMIN
 from cli.local.ports import usual_http_port
@@ -190,7 +190,7 @@ class HttpClient:
         Raises RequestFailure for a refusal, OutcomeUnknown, and Failure if no server answers.
         """
         if attempt_s is None and method == "GET" and len(self.servers) > 1:
-            attempt_s = READ_ATTEMPT_S + wait_s
+            attempt_s = min(READ_ATTEMPT_S, self.timeout_s / 2) + wait_s
         request = Request(method, path, body, headers or {}, repeatable, attempt_s, wait_s)
         deadline = time.monotonic() + self.timeout_s
         refusal: RequestFailure | None = None
@@ -241,11 +241,13 @@ class HttpClient:
             except RequestFailure as refused:
                 refused.is_in_doubt = broken is not None
                 if refused.status == HTTPStatus.UNAUTHORIZED:
+                    if broken is None and login is not None and login.try_with_mark():
+                        return self._attempt(request, deadline)
                     refused.message = refused.message.removesuffix(": log in") + _login_hint(login)
                 raise
             except (OSError, http.client.HTTPException) as error:
                 broken = error
-                self._next_server()
+                self.next_server()
                 if not request.repeatable or time.monotonic() >= deadline:
                     raise self._answer_failure(error, self.servers[-1], repeatable=request.repeatable) from None
         assert broken is not None, "the loop ran"
@@ -257,8 +259,8 @@ class HttpClient:
             return self._connection
         self.close()
         error: OSError = TimeoutError("timed out")
-        for _ in self.servers:
-            timeout_s = max(0.05, min(CONNECT_TIMEOUT_S, deadline - time.monotonic()))
+        for left in range(len(self.servers), 0, -1):  # a server that is cut off must leave time for the others
+            timeout_s = max(0.05, min(CONNECT_TIMEOUT_S, (deadline - time.monotonic()) / min(left, 2)))
             connection = self._new_connection(timeout_s)
             try:
                 connection.connect()
@@ -282,7 +284,7 @@ class HttpClient:
             self._contexts[authority] = trusting_context(*authority)
         return http.client.HTTPSConnection(host, port, timeout=timeout_s, context=self._contexts[authority])
 
-    def _next_server(self) -> None:
+    def next_server(self) -> None:
         """Close the connection and put its server last."""
         self.close()
         self.servers.append(self.servers.pop(0))
@@ -290,7 +292,7 @@ class HttpClient:
     def _connect_failure(self, error: Exception) -> Failure:
         tried = ", ".join(str(server) for server in self.servers)
         if isinstance(error, ssl.SSLCertVerificationError):
-            hint = self._port_hint() or _trust_hint(error)
+            hint = self._port_hint() or _trust_hint(error, is_local=default_cluster_of(self.servers) is not None)
             return Failure(f"the certificate at {tried} is not trusted: {error.verify_message}{hint}")
         reason = "connection refused" if isinstance(error, ConnectionRefusedError) else _reason(error)
         return Failure(f"can't connect to {tried} ({reason}){self._other_port_hint()}", ExitCode.UNAVAILABLE)
@@ -306,7 +308,11 @@ class HttpClient:
         return OutcomeUnknown(f"{unknown}{_scheme_hint(error, server)}")
 
     def _other_port_hint(self) -> str:
-        return self._port_hint() or ". Is the cluster up? kraft status; kraft up"
+        if hint := self._port_hint():
+            return hint
+        if default_cluster_of(self.servers) is not None or is_default_address(self.servers):
+            return ". Is the cluster up? kraft status; kraft up"
+        return ". Do the nodes run, and does this machine reach them? kraft doctor"
 
     def _port_hint(self) -> str:
         for server in self.servers:
@@ -328,12 +334,12 @@ def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.
     return context
 
 
-def _trust_hint(error: ssl.SSLCertVerificationError) -> str:
+def _trust_hint(error: ssl.SSLCertVerificationError, *, is_local: bool) -> str:
     """How to trust a private authority: OpenSSL reads SSL_CERT_FILE, and ignores a missing file."""
     if error.verify_code in _NAME_MISMATCHES:
         return ""
     if error.verify_code in _WRONG_TIMES:
-        return "; renew it (kraft up does on the machine of a secure cluster), or correct this machine's clock"
+        return f"; renew it{' (kraft up does)' if is_local else ''}, or correct this machine's clock"
     given = os.environ.get("SSL_CERT_FILE")
     if not given:
         return "; for a private authority set SSL_CERT_FILE=ca.pem"

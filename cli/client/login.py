@@ -5,12 +5,14 @@ it.
 """
 
 import base64
+import codecs
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import click
 
+from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 
@@ -26,12 +28,25 @@ class Login:
     may_ask: bool = False
     """Whether to prompt for a password that has no other source."""
     _password: str | None = field(default=None, repr=False)
+    _marked_password: str | None = field(default=None, repr=False)
 
     def read_password(self) -> str:
         """The password, read once; raises Failure if there is none."""
         if self._password is None:
-            self._password = self._read()
+            read = self._read()
+            self._password = read.removeprefix(BYTE_ORDER_MARK)
+            self._marked_password = None if read == self._password else read
         return self._password
+
+    def try_with_mark(self) -> bool:
+        """Go on with the byte-order mark of the password's file, if it has one and that was not tried.
+
+        A user that an older release created from such a file has the mark in the password.
+        """
+        if self._marked_password is None:
+            return False
+        self._password, self._marked_password = self._marked_password, None
+        return True
 
     @property
     def authorization(self) -> str:
@@ -40,7 +55,7 @@ class Login:
 
     def _read(self) -> str:
         if self.password_file is not None:
-            return read_password_file(self.password_file)
+            return read_password_file(self.password_file, keeps_mark=True)
         if (found := os.environ.get(PASSWORD_VARIABLE)) is not None:
             return found
         if not self.may_ask:
@@ -70,16 +85,17 @@ class ServerAccess:
 OPEN = ServerAccess()
 
 
-def read_password_file(path: Path) -> str:
-    """The first line of the file."""
+def read_password_file(path: Path, *, keeps_mark: bool = False) -> str:
+    """The first line of the file; `keeps_mark`: with the byte-order mark of UTF-8, if it has one."""
     try:
-        lines = path.read_text(encoding="utf-8").splitlines()
-    except (OSError, UnicodeDecodeError) as error:
+        content = path.read_bytes()
+        lines = decode_text(content).splitlines()
+    except (OSError, NotTextError) as error:
         reason = getattr(error, "strerror", None) or "not a text file in UTF-8"
         raise Failure(f"the password file {path}: {reason}", ExitCode.DENIED) from None
     if not lines or not lines[0]:
         raise Failure(f"the password file {path}: its first line is empty", ExitCode.DENIED)
-    return lines[0]
+    return BYTE_ORDER_MARK + lines[0] if keeps_mark and content.startswith(codecs.BOM_UTF8) else lines[0]
 
 
 def chosen_access(invocation: Invocation) -> ServerAccess:

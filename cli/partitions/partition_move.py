@@ -10,9 +10,11 @@ from typing import Any, Final
 import click
 
 from broker.configuration.units import parse_bytes_per_s
+from cli.client.bootstrap import default_cluster_of
 from cli.client.cluster_partitions import (
     PARTITIONS,
     Row,
+    Selection,
     brokers_text,
     check_brokers,
     failures_text,
@@ -28,6 +30,7 @@ from cli.client.cluster_partitions import (
 )
 from cli.client.http_client import CLUSTER, HttpClient
 from cli.completion import complete_topics
+from cli.partitions.plan_file import Plan, read_plan
 from cli.partitions.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 from cli.partitions.reassignment_watch import ReassignmentWatch
 from cli.terminal.failure import ExitCode, Failure
@@ -64,6 +67,7 @@ def parse_throttle(text: str) -> int | str:
 @click.argument("names", metavar="[TOPIC[:PARTITION,...]...]", nargs=-1, shell_complete=complete_topics)
 @click.option("--to", "to_text", metavar="IDS", help="The target brokers, such as 2,3,4.")
 @click.option("--from", "from_text", metavar="IDS", help="Replace only the replicas on these brokers.")
+@click.option("--plan", "plan_file", metavar="FILE", help="Take the moves from Kafka's reassignment JSON; - is stdin.")
 @click.option("--all", "is_all", is_flag=True, help="Move all partitions of the cluster.")
 @click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: unchanged]")
 @click.option("--throttle", type=parse_throttle, metavar="RATE", help="Copy limit per broker, such as 50MB/s; or none.")
@@ -75,6 +79,7 @@ def move(
     names: tuple[str, ...],
     to_text: str | None,
     from_text: str | None,
+    plan_file: str | None,
     is_all: bool,
     replication_factor: int | None,
     throttle: int | str | None,
@@ -89,24 +94,33 @@ def move(
       kraft partition move orders:0,2 --to 4,1      these partitions only
       kraft partition move orders --to 1,2,3 -r 3   and change to 3 replicas
       kraft partition move --all --from 4           as kraft broker drain 4
+      kraft partition move --plan moves.json        as kafka-reassign-partitions --execute
       kraft partition move orders --cancel
 
     Replicas and leaders are spread evenly, with as few copies as possible. The old replicas are removed once the new
     ones are in sync. If you interrupt this command, the moves continue: kraft partition list --reassigning
     """  # noqa: D301 - click's mark for "keep these lines"
-    if bool(names) == is_all:
-        raise click.UsageError("Name topics (orders) or partitions (orders:0,2), or use --all.")
+    has_target = (to_text, from_text, replication_factor) != (None, None, None)
+    if plan_file is not None and (names or is_all or has_target):
+        raise click.UsageError("--plan names partitions and brokers itself: leave out the others.")
+    if plan_file is None and bool(names) == is_all:
+        raise click.UsageError("Name topics (orders) or partitions (orders:0,2), or use --all or --plan.")
+    wanted = {} if plan_file is None else read_plan(plan_file)
+    selections = _selections(wanted) or [parse_selection(text) for text in names]
     invocation = current()
     client = HttpClient.of(invocation)
     if cancel:
-        _cancel(invocation, client, names)
+        _cancel(invocation, client, selections)
         return
-    if to_text is None and from_text is None and replication_factor is None:
+    if not wanted and not has_target:
         raise click.UsageError("Name the target: --to 2,3,4 (or --from, or -r).")
     to = () if to_text is None else parse_broker_ids(to_text, "--to")
     leaving = () if from_text is None else parse_broker_ids(from_text, "--from")
-    rows = partitions_of(client, [parse_selection(text) for text in names]) if names else list_partitions(client)
-    moves = plan(client, rows, to=to, leaving=leaving, replication_factor=replication_factor)
+    rows = partitions_of(client, selections) if selections else list_partitions(client)
+    if wanted:
+        moves = _moves_of_plan(client, rows, wanted)
+    else:
+        moves = plan(client, rows, to=to, leaving=leaving, replication_factor=replication_factor)
     if dry_run:
         _show(invocation, moves)
         return
@@ -147,7 +161,22 @@ def plan(
             everything=everything,
         )
     except PlanError as error:
-        raise Failure(f"{error}: add one (kraft up --add 1), or ask for fewer with -r", ExitCode.CONFLICT) from None
+        adding = "kraft up --add 1" if default_cluster_of(client.servers) else "kraft node --join"
+        raise Failure(f"{error}: add one ({adding}), or ask for fewer with -r", ExitCode.CONFLICT) from None
+
+
+def _selections(wanted: Plan) -> list[Selection]:
+    by_topic: dict[str, list[int]] = {}
+    for topic, partition in wanted:
+        by_topic.setdefault(topic, []).append(partition)
+    return [Selection(topic, tuple(partitions)) for topic, partitions in by_topic.items()]
+
+
+def _moves_of_plan(client: HttpClient, rows: Sequence[Row], wanted: Plan) -> list[Move]:
+    """The moves of the partitions that the plan changes; only brokers that get a copy must be in service."""
+    moves = [Move(*key_of(row), tuple(target_of(row)), wanted[key_of(row)]) for row in rows]
+    check_brokers(list_brokers(client), sorted({one for move in moves for one in move.copied}), must_serve=True)
+    return [move for move in moves if move.replicas != move.before]
 
 
 def _placement(row: Row) -> Placement:
@@ -243,11 +272,11 @@ def _show(invocation: Invocation, moves: Sequence[Move]) -> None:
         click.echo(NOTHING_TO_MOVE)
 
 
-def _cancel(invocation: Invocation, client: HttpClient, names: Sequence[str]) -> None:
-    """Cancel the reassignments of the named partitions; without names, all."""
+def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Selection]) -> None:
+    """Cancel the reassignments of the selected partitions; without any, all."""
     moving = reassignments(client)
-    if names:
-        wanted = {key_of(row) for row in partitions_of(client, [parse_selection(text) for text in names])}
+    if selections:
+        wanted = {key_of(row) for row in partitions_of(client, selections)}
         moving = {key: row for key, row in moving.items() if key in wanted}
     cancellations = [{"topic_name": topic, "partition_id": partition, "replicas": None} for topic, partition in moving]
     failures: list[dict[str, Any]] = []

@@ -31,6 +31,8 @@ class Invocation:
     user: str | None = None
     password_file: str | None = None
     command_config: str | None = None
+    data_directory: str | None = None
+    """The folder of `--data-dir`, if that was typed."""
     typed: set[str] = field(default_factory=set)
     """The options that were typed, not taken from the environment."""
 
@@ -126,7 +128,7 @@ def shared_options() -> list[click.Option]:
             ["--command-config"],
             metavar="FILE",
             envvar="KRAFT_COMMAND_CONFIG",
-            help="Kafka's client properties with user, password and authority.",
+            help="Client properties of Java or librdkafka, with servers, user, password and authority.",
             expose_value=False,
             callback=_store,
         ),
@@ -210,6 +212,12 @@ def wants_colour(stream: Any) -> bool:
     return bool(stream.isatty()) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
+def _store_folder(context: click.Context, parameter: click.Parameter, value: str) -> str:
+    if context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.COMMANDLINE:
+        _store(context, parameter, value)
+    return value
+
+
 data_directory_option = click.option(
     "--data-dir",
     "data_directory",
@@ -217,5 +225,6 @@ data_directory_option = click.option(
     envvar="KRAFT_DATA_DIR",
     type=click.Path(file_okay=False),
     metavar="FOLDER",
+    callback=_store_folder,
     help="The cluster's data and logs.  [default: ./kraft-data]",
 )

@@ -5,7 +5,7 @@ import pytest
 from cli.client.bootstrap import servers
 from cli.client.client_properties import read_client_properties
 from cli.kafka_tools.topics import kafka_topics
-from cli.security.client_settings import Connection, java
+from cli.security.client_settings import Connection, java, librdkafka
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 
@@ -25,6 +25,22 @@ def test_it_reads_what_client_config_writes(tmp_path):
     assert "a" not in repr(found).partition("password")[2]
 
 
+def test_it_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_path):
+    at = Connection(
+        bootstrap_servers="a:1", security_protocol="SASL_SSL", mechanism="SCRAM-SHA-512", user="DOMAIN\\tom",
+        password='a"=\\n é\\', authority_file="/ca.pem",
+    )  # fmt: skip
+    (tmp_path / "file").write_text("\n".join(librdkafka(at)), encoding="utf-8")
+    found = read_client_properties(tmp_path / "file")
+    assert (at.user, at.password, "/ca.pem") == (found.user, found.password, str(found.authority_file))
+
+
+@pytest.mark.parametrize("protocol", ["", "security.protocol=SSL"])
+def test_servers_may_have_the_name_of_their_listener(away, protocol):
+    (away / "file").write_text(f"bootstrap.servers=SASL_SSL://127.0.0.2:9092, SASL_SSL\\://[::1]\\:9102\n{protocol}")
+    assert ["https://127.0.0.2:8082", "https://[::1]:8092"] == [*map(str, servers(Invocation(command_config="file")))]
+
+
 def test_kafkas_other_spellings_are_read(tmp_path):
     file = tmp_path / "client.properties"
     file.write_text(
@@ -42,6 +58,8 @@ def test_kafkas_other_spellings_are_read(tmp_path):
         ("security.protocol=SASL_SSL", "sasl.mechanism=GSSAPI"),
         ("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config=x required password=secret;", "username="),
         ("security.protocol=SSL\nssl.truststore.location=/x.jks", "ssl.truststore.type=JKS"),
+        ('bootstrap_servers="a:1",', "expected bootstrap.servers"),
+        ("security.protocol=SASL_SSL\nsasl.mechanisms=PLAIN\nsasl.username=a", "needs sasl.username and sasl.password"),
         ("=secret", "expected key=value"),
     ],
 )

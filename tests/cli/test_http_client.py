@@ -69,7 +69,7 @@ def test_no_server_ends_with_5_and_a_hint(kraft):
     ended = kraft("topic", "list", "-b", f"127.0.0.1:{closed_port()}")
     assert 5 == ended.code
     assert "connection refused" in ended.err
-    assert "kraft up" in ended.err
+    assert "kraft doctor" in ended.err
 
 
 def test_a_node_that_accepts_a_request_without_answering_is_given_up_for_the_next(kraft, cluster, monkeypatch):

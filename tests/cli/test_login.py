@@ -5,7 +5,7 @@ import base64
 import click
 import pytest
 
-from cli.client.login import Login
+from cli.client.login import Login, read_password_file
 
 
 def basic(user: str, password: str) -> str:
@@ -84,3 +84,22 @@ def test_an_empty_list_is_one_of_what_the_user_may_see(kraft, cluster, monkeypat
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
     assert f"There are no {things}s that alice may see.\n" == kraft(things, "list", "--user", "alice").err
     assert kraft(things, "list").err.startswith(f"No {things}s yet")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_byte_order_mark_is_no_part_of_a_password(kraft, cluster, away, encoding):
+    content = "wörd\r\nsecond".encode(encoding)
+    (away / "secret").write_bytes(content)
+    assert 0 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
+    assert [basic("alice", "wörd")] == cluster.authorizations
+    assert "wörd" == read_password_file(away / "secret")
+
+
+def test_a_password_that_was_stored_with_the_mark_still_logs_in(kraft, cluster, away):
+    (away / "secret").write_text("word", encoding="utf-8-sig")
+    stored = [basic("alice", "\ufeffword")]
+    cluster.rules.append(lambda *_: None if cluster.authorizations[-1:] == stored else (401, {"message": "wrong"}))
+    assert 0 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
+    stored.clear()
+    assert 6 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
+    assert 4 == len(cluster.authorizations)

@@ -165,7 +165,7 @@ def test_refused_moves_are_named_and_the_others_are_done(kraft, replication):
     ("arguments", "code", "part"),
     [
         (("a", "--to", "9"), 3, "there is no broker 9: registered are 1, 2, 3, 4"),
-        (("a", "--to", "3"), 4, "broker 3 is fenced"),
+        (("a", "--to", "3"), 4, "node 3 is down"),
         (("a", "--to", "2"), 4, "2 replicas of a need 2 brokers, and there are 1: add one"),
         (("b", "--to", "2"), 3, "topic 'b' does not exist"),
         (("a:5", "--to", "1,2"), 3, "topic a has no partition 5: it has 0 to 0"),
@@ -336,3 +336,37 @@ def test_a_drain_includes_partitions_created_meanwhile(kraft, replication, clust
 def test_a_script_that_drains_gets_one_document(kraft, replication):
     replication.place("a", (4, 1))
     assert ["moved"] == [row["state"] for row in json.loads(kraft("broker", "drain", "4", "--format", "json").out)]
+
+
+def plan_text(*entries, **others):
+    partitions = [{"topic": "a", "partition": number, "replicas": replicas, **others} for number, replicas in entries]
+    return json.dumps({"version": 1, "partitions": partitions})
+
+
+def test_a_plan_of_kafka_is_carried_out_as_it_is(kraft, replication, away):
+    replication.place("a", (1, 2), (2, 1), (1, 2))
+    (away / "plan").write_text(plan_text((0, [4, 3]), (2, [1, 2]), log_dirs=["any", "any"]), encoding="utf-16")
+    ended = kraft("partition", "move", "--plan", "plan")
+    assert (0, "a-0  1,2 -> 4,3") == (ended.code, ended.out.splitlines()[0])
+    assert [(4, 3), (2, 1), (1, 2)] == moved(replication, "a")
+    assert 2 == kraft("partition", "move", "--plan", "plan", "--to", "1").code
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (plan_text((0, [3]), (0, [4])), "a-0 occurs twice"),
+        (plan_text((0, [3, 3])), "each broker once"),
+        (plan_text((0, [3]), (1, ["4"])), "entry 2 needs"),
+        (plan_text((0, [3]), (7, [4])), "no partition 7"),
+        (plan_text((0, [3]), (1, [9])), "no broker 9"),
+        (plan_text((0, [3]), log_dirs=["/disk2"]), "remove log_dirs"),
+        ('{"topics":[{"topic":"a"}],"version":1}', "names no partitions"),
+        (f"Current partition replica assignment\n{plan_text((0, [3]))}", "must hold one plan"),
+    ],
+)
+def test_a_wrong_plan_moves_nothing(kraft, replication, text, said):
+    replication.place("a", (1, 2), (2, 1))
+    ended = kraft("partition", "move", "--plan", "-", stdin=text.encode())
+    assert (True, True) == (ended.code != 0, said in ended.err), ended
+    assert [(1, 2), (2, 1)] == moved(replication, "a")

@@ -1,10 +1,14 @@
 """`kraft status` of nodes that systemd or another machine runs."""
 
 import json
+import socket
 
 import pytest
 
+from cli.local.data_directory import write_cluster
+from cli.local.formation import plan
 from cli.main import run
+from tests.cli.fake_cluster import FakeCluster
 from tests.cli.test_http_client import closed_port
 
 
@@ -23,8 +27,8 @@ def test_the_given_node_reports_the_state_of_its_cluster(kraft, cluster, replica
     assert "All well: 4 of 4 nodes ready, node 1 leads" == lines[0]
     assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "HTTP"] == lines[2].split()
     assert ["leader", "voter", "voter", "observer"] == [line.split()[2] for line in lines[3:7]]
-    assert f"1 topic with 2 partitions.  Cluster: {replication.cluster_id}" == lines[-1]
-    assert all(len(line) <= 80 for line in lines)
+    assert f"1 topic with 2 partitions.  Asked: {cluster.address}  Cluster: {replication.cluster_id}" == lines[-1]
+    assert all(len(line) <= 80 for line in lines[:-1])
     cluster.add_topic("__consumer_offsets", 50)
     assert "1 topic with 2 partitions, 50 internal partitions.  " in kraft("status", "-b", cluster.address).out
 
@@ -70,3 +74,29 @@ def test_a_user_who_may_not_see_the_health_learns_that_and_no_more(kraft, cluste
     answer = 403, {"message": "User:alice needs DESCRIBE on the cluster"}
     cluster.rules.append(lambda _, path: answer if path == refused else None)
     assert (6, "", "kraft: User:alice needs DESCRIBE on the cluster\n") == kraft("status", "-b", cluster.address)
+
+
+@pytest.mark.parametrize("command", ["status", "doctor"])
+@pytest.mark.parametrize("named_by", ["--command-config", "KRAFT_COMMAND_CONFIG", "KRAFT_BOOTSTRAP_SERVER"])
+def test_the_named_cluster_is_shown_and_not_the_one_in_the_folder(away, monkeypatch, capfd, command, named_by):
+    (away / "kraft-data").mkdir()
+    write_cluster(plan(away / "kraft-data", 1, any_port=True))
+    address = f"127.0.0.1:{closed_port()}"
+    (away / "file").write_text(f"bootstrap.servers={address}")
+    if named_by.startswith("KRAFT"):
+        monkeypatch.setenv(named_by, "file" if "CONFIG" in named_by else address)
+    assert 5 == run([command, *([] if named_by.startswith("KRAFT") else [named_by, "file"])])
+    said = "".join(capfd.readouterr())
+    assert (True, False, False) == (f"can't connect to {address}" in said, "kraft up" in said, "kraft-data" in said)
+
+
+def test_the_next_address_is_asked_if_the_first_is_cut_off(kraft, cluster, replication):
+    with FakeCluster() as first:
+        first.replication.unready = ["the quorum has no leader"]
+        ended = kraft("status", "-b", f"{first.address},{cluster.address}", "--format", "json")
+    found = json.loads(ended.out)
+    assert (5, cluster.address, 4) == (ended.code, found["server"], len(found["nodes"]))
+    assert [f"the node at {first.address} is not ready: the quorum has no leader"] == found["reasons"]
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        servers = f"127.0.0.1:{silent.getsockname()[1]},{cluster.address}"
+        assert "All well" in kraft("status", "-b", servers, "--timeout", "2").out
