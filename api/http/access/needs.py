@@ -29,6 +29,8 @@ class Need(NamedTuple):
     """This operation on the cluster is enough too."""
     or_login: bool = False
     """A client that has logged in needs no more."""
+    is_reported: bool = True
+    """False: while access control only reports, a client that lacks it is not listed."""
 
 
 Needs: TypeAlias = tuple[Need, ...]
@@ -75,6 +77,13 @@ READ_IN_GROUP: Final = (*JOIN_GROUP, topic(Operation.READ, Place.BODY))
 
 DESCRIBE_CLUSTER: Final = (cluster(Operation.DESCRIBE),)
 ALTER_CLUSTER: Final = (cluster(Operation.ALTER),)
+
+
+def unreported(needs: Needs) -> Needs:
+    """The needs of the report's own routes: an operator who reads it must not find that request in it."""
+    return tuple(need._replace(is_reported=False) for need in needs)
+
+
 DESCRIBE_CONFIGS: Final = (cluster(Operation.DESCRIBE_CONFIGS),)
 ALTER_CONFIGS: Final = (cluster(Operation.ALTER_CONFIGS),)
 LOGIN: Final = (Need(Operation.DESCRIBE, ResourceType.CLUSTER, or_login=True),)

@@ -124,7 +124,8 @@ class Rights:
                 raise self._refusal(need, "")
 
     def _require(self, need: Need, name: str, *, is_named: bool = True) -> None:
-        if not self._has(need, name, logs_refusal=True):
+        logs_refusal = need.is_reported or self._authorizer.control is AccessControl.ON
+        if not self._has(need, name, logs_refusal=logs_refusal):
             raise self._refusal(need, name if is_named else "")
         self._granted.add((need, name))
 

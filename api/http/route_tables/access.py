@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, DESCRIBE_CLUSTER, DESCRIBE_CONFIGS
+from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, DESCRIBE_CLUSTER, DESCRIBE_CONFIGS, unreported
 from api.http.cluster import access_control, acls, quotas
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import Route
@@ -90,7 +90,7 @@ def _access_control() -> list[Route]:
             "GET",
             CLUSTER + "/access-control",
             access_control.get_access_control,
-            needs=DESCRIBE_CLUSTER,
+            needs=unreported(DESCRIBE_CLUSTER),
             name="getKraftAccessControl",
             summary="Show whether the nodes apply the ACLs, and what they refused lately.",
             answers={200: access_control.AccessControlData},
@@ -99,7 +99,7 @@ def _access_control() -> list[Route]:
             "PUT",
             CLUSTER + "/access-control",
             access_control.put_access_control,
-            needs=ALTER_CLUSTER,
+            needs=unreported(ALTER_CLUSTER),
             name="updateKraftAccessControl",
             summary="Switch access control on or off, or let the nodes only report what they would refuse.",
             about="`on` is refused if you could not switch it off again, unless `force` is true.",

@@ -128,6 +128,7 @@ async def test_who_switches_access_control_on_can_switch_it_off_again(client):
     assert "off" == (await client("GET", path))[1]["control"]
     assert "report" == (await client("PUT", path, {"control": "report"}))[1]["control"]
     status, error = await client("PUT", path, {"control": "on"})
+    assert [] == (await client("GET", path))[1]["refusals"], "the report does not list the requests for it"
     assert (409, 40903) == (status, error["error_code"])
     assert "kraft acl grant NAME admin" in error["message"]
     administrator = {"resource_type": "CLUSTER", "resource_name": "kafka-cluster", "operation": "ALTER"}
