@@ -218,6 +218,28 @@ def test_the_mark_also_chooses_the_size_where_pytest_has_no_parameters(project):
     assert "4 passed" in output, output
 
 
+@pytest.mark.long
+def test_tests_with_the_same_settings_share_a_cluster_that_has_them(project):
+    (project / "test_settings.py").write_text(
+        "import json, pytest, urllib.request\n"
+        "def partitions(url):\n"
+        "    with urllib.request.urlopen(url + '/v3/clusters/-/brokers/1/configs/num.partitions') as answer:\n"
+        "        return json.load(answer)['value']\n"
+        "seen = set()\n"
+        "@pytest.mark.kraft(settings={'num.partitions': 6})\n"
+        "def test_first(http_url):\n"
+        "    seen.add(http_url)\n"
+        "    assert '6' == partitions(http_url)\n"
+        "def test_plain(http_url):\n"
+        "    assert '1' == partitions(http_url)\n"
+        "@pytest.mark.kraft(nodes=1, settings={'num.partitions': 6})\n"
+        "def test_by_name(request):\n"
+        "    assert {request.getfixturevalue('http_url')} == seen\n"
+    )
+    output, _ = start_pytest(project).communicate(timeout=60)
+    assert "3 passed" in output, output
+
+
 def test_a_wrong_mark_is_refused_with_the_right_one(pytester):
     pytester.makepyfile("import pytest\n@pytest.mark.kraft(3)\ndef test(kraft_cluster): ...")
     result = pytester.runpytest_inprocess(*OPTIONS)

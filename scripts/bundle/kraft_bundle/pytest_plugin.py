@@ -6,27 +6,36 @@ cluster.
 
 import re
 import sys
-from collections.abc import Callable, Generator, Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator, Iterator, Mapping
+from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
 if TYPE_CHECKING:
     from _pytest.fixtures import SubRequest
 
-    from kraft_bundle.testing import Cluster
+    from kraft_bundle.testing import Cluster, Setting
 
-    ClusterOfSize = Callable[[int], Cluster]
+    ClusterOf = Callable[["_Wanted"], Cluster]
 
-_SIZE = pytest.StashKey[int]()
-"""The number of nodes that the running test wants."""
+
+class _Wanted(NamedTuple):
+    """The cluster that a test wants; `settings` are sorted by key."""
+
+    nodes: int = 1
+    settings: "tuple[tuple[str, Setting], ...]" = ()
+
+
+_WANTED = pytest.StashKey[_Wanted]()
+"""Of the running test."""
+_PARAMETERS = pytest.StashKey[dict[_Wanted, _Wanted]]()
 _END_CHOICE = pytest.StashKey["Callable[[], None]"]()
 """Makes pytest set up `kraft_cluster` again, if no parameter has chosen its value."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
-    config.addinivalue_line("markers", "kraft(nodes): the number of nodes of this test's kraft_cluster; 1 without it.")
+    config.addinivalue_line("markers", "kraft(nodes=1, settings={}): the nodes of this test's kraft_cluster.")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -34,26 +43,38 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "kraft_cluster" not in metafunc.fixturenames:
         return
     if (marker := metafunc.definition.get_closest_marker("kraft")) is not None:
-        size = _size(marker)
-        metafunc.parametrize("kraft_cluster", [size], indirect=True, scope="session", ids=[f"{size}-nodes"])
+        wanted = _wanted(marker)
+        name = "-".join([f"{wanted.nodes}-nodes", *(f"{key}={value}" for key, value in wanted.settings)])
+        # One object for equal wishes, so that pytest shares the fixture however it compares parameters.
+        wanted = metafunc.config.stash.setdefault(_PARAMETERS, {}).setdefault(wanted, wanted)
+        metafunc.parametrize("kraft_cluster", [wanted], indirect=True, scope="session", ids=[name])
 
 
-def _size(marker: pytest.Mark) -> int:
-    size = marker.kwargs.get("nodes")
-    if marker.args or set(marker.kwargs) != {"nodes"} or not isinstance(size, int) or size < 1:
-        raise pytest.Collector.CollectError("expected @pytest.mark.kraft(nodes=3), with any number from 1 on")
-    return size
+def _wanted(marker: pytest.Mark) -> _Wanted:
+    nodes, settings = marker.kwargs.get("nodes", 1), marker.kwargs.get("settings", {})
+    is_valid = isinstance(settings, Mapping) and all(
+        isinstance(key, str) and isinstance(value, str | int | float) for key, value in settings.items()
+    )
+    if (
+        marker.args
+        or marker.kwargs.keys() - {"nodes", "settings"}
+        or not (is_valid and type(nodes) is int and nodes > 0)
+    ):
+        raise pytest.Collector.CollectError(
+            'expected @pytest.mark.kraft(nodes=3) from 1 on, settings={"num.partitions": 6}, or both'
+        )
+    return _Wanted(nodes, tuple(sorted(settings.items())))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Choose the cluster where pytest has no parameters: in `unittest.TestCase`, and for `getfixturevalue`."""
     stash, marker = item.config.stash, item.get_closest_marker("kraft")
-    size = 1 if marker is None else _size(marker)
-    if size != stash.get(_SIZE, 1) and _END_CHOICE in stash:
+    wanted = _Wanted() if marker is None else _wanted(marker)
+    if wanted != stash.get(_WANTED, _Wanted()) and _END_CHOICE in stash:
         stash[_END_CHOICE]()
         del stash[_END_CHOICE]
-    stash[_SIZE] = size
+    stash[_WANTED] = wanted
 
 
 def pytest_fixture_setup(fixturedef: "pytest.FixtureDef[object]", request: "SubRequest") -> None:
@@ -81,27 +102,28 @@ def _mend() -> None:
 
 
 @pytest.fixture(scope="session")
-def _kraft_clusters() -> "Iterator[ClusterOfSize]":
-    """Return the cluster with so many nodes, started when it is first asked for."""
+def _kraft_clusters() -> "Iterator[ClusterOf]":
+    """Return the cluster with these nodes and settings, started when it is first asked for."""
     from contextlib import ExitStack  # noqa: PLC0415 - see the module
 
     from kraft_bundle.testing import cluster  # noqa: PLC0415 - see the module
 
-    made: dict[int, Cluster] = {}
+    made: dict[_Wanted, Cluster] = {}
     with ExitStack() as clusters:
 
-        def of_size(size: int) -> "Cluster":
-            if size not in made:
-                made[size] = clusters.enter_context(cluster(size))
-            return made[size]
+        def cluster_of(wanted: _Wanted) -> "Cluster":
+            if wanted not in made:
+                made[wanted] = clusters.enter_context(cluster(wanted.nodes, settings=dict(wanted.settings)))
+            return made[wanted]
 
-        yield of_size
+        yield cluster_of
 
 
 @pytest.fixture(scope="session")
-def kraft_cluster(request: pytest.FixtureRequest, _kraft_clusters: "ClusterOfSize") -> "Cluster":
-    """A Kafka cluster, shared by all tests of this process that want as many nodes: `@pytest.mark.kraft(nodes=3)`."""
-    return _kraft_clusters(getattr(request, "param", request.config.stash.get(_SIZE, 1)))
+def kraft_cluster(request: pytest.FixtureRequest, _kraft_clusters: "ClusterOf") -> "Cluster":
+    """A Kafka cluster, shared by all tests of this process with the same mark: `@pytest.mark.kraft(nodes=3)`."""
+    wanted = getattr(request, "param", request.config.stash.get(_WANTED, _Wanted()))
+    return _kraft_clusters(_Wanted(wanted) if isinstance(wanted, int) else wanted)  # a number: an indirect parameter
 
 
 @pytest.fixture(scope="session")
