@@ -77,6 +77,8 @@ def client_config(
     _write(LANGUAGES[language](connection), output)
     if chosen["needs_certificate"] and language != "curl":
         invocation.notice(f"Clients of {chosen['name']} show a certificate: add the application's own and its key.")
+    if with_password and mechanism is None and language != "curl":
+        invocation.notice(f"The settings have no password: {chosen['name']} has no logins. Is this the right cluster?")
     if login is not None and not with_password:
         invocation.notice(f"Write the password of {login.user} in place of {PLACEHOLDER}.")
     if is_missing:

@@ -7,6 +7,7 @@ from http import HTTPStatus
 
 import click
 
+from cli.client.bootstrap import default_cluster, names_servers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -26,7 +27,10 @@ def open_console(*, only_prints: bool) -> None:
         if failure.status != HTTPStatus.NOT_FOUND:
             raise
         raise Failure(f"the node at {client.server} has no console: upgrade it", ExitCode.NOT_FOUND) from None
-    address = client.server.url + PATH
+    server = client.server
+    if not names_servers(invocation) and (cluster := default_cluster()) is not None and cluster.secure is not None:
+        server = server._replace(host=cluster.secure.host)  # the browser is often on another machine
+    address = server.url + PATH
     if only_prints or not _has_browser() or not webbrowser.open(address):
         click.echo(address)
     else:

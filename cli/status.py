@@ -34,7 +34,7 @@ from cli.client.login import OPEN, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.local import node_process, readiness
-from cli.local.data_directory import LocalCluster, LocalNode, read_cluster, require_cluster
+from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
 from cli.local.secure_settings import present_access
 from cli.status_report import lines, nodes_called_down
 from cli.terminal.failure import ExitCode, Failure
@@ -197,7 +197,7 @@ def _node_row(node: LocalNode) -> dict[str, Any]:
         "is_local": True,
         "pid": pid,
         "http": node.http_url,
-        "kafka": node.kafka,
+        "kafka": kafka_address(node),
         "peer": node.peer,
         "log_file": str(node.log_file),
         **({} if found is None or found.valid_until_s is None else {"certificate_ends": _date(found.valid_until_s)}),

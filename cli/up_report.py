@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from cli.local import node_process
-from cli.local.data_directory import ADMIN, HOST, LocalCluster, display_path
+from cli.local.data_directory import ADMIN, HOST, LocalCluster, display_path, kafka_address
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
 from cli.terminal.rendering import Column, count, nodes_text, print_document, table_lines
 
@@ -28,7 +28,7 @@ def report(
         {
             "node_id": node.node_id,
             "http": node.http_url,
-            "kafka": node.kafka,
+            "kafka": kafka_address(node),
             "peer": node.peer,
             "pid": node_process.running_pid(node),
         }
@@ -98,7 +98,7 @@ def _next_steps(cluster: LocalCluster, directory: Path) -> list[str]:
         f"  echo hello | {kraft} produce events{server}",
         f"  {kraft} consume events --from-beginning -n 1{server}",
         "",
-        f"Kafka clients: {','.join(node.kafka for node in cluster.nodes[:3])}",
+        f"Kafka clients: {','.join([*filter(None, map(kafka_address, cluster.nodes))][:3]) or 'no listener'}",
         f"Look: {kraft} status{folder}   Stop: {kraft} down{folder}",
     ]
 
@@ -114,6 +114,7 @@ def _secure_next_steps(cluster: LocalCluster, directory: Path, kraft: str) -> li
         "",
         f"Password of {ADMIN}: {display_path(cluster.password_file)}",
         f"Certificate for clients: {display_path(cluster.authority_file)}",
+        "A browser warns of the console's certificate until you import that one as an authority.",
         f"Look: {kraft} status   Stop: {kraft} down",
     ]
 

@@ -4,6 +4,7 @@ Invariant: a new password is never an argument, which other users of the machine
 file or stdin, or is random and printed once, alone on stdout.
 """
 
+import contextlib
 import secrets
 import sys
 from pathlib import Path
@@ -32,6 +33,7 @@ PATH: Final = f"{CLUSTER}/users"
 COLUMNS: Final = (Column("USER", "user_name"), Column("MECHANISMS", "mechanisms"))
 RANDOM_BYTES: Final = 24
 STDIN: Final = "-"
+CLIENT_FILES: Final = ("client.properties", "kraft-hosts/client.properties")
 
 new_password_options = (
     click.option(
@@ -61,6 +63,7 @@ def create(*, name: str, file: str | None, is_random: bool) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     chosen = _new_password(invocation, name, file=file, is_random=is_random)
+    _mention_spaces(invocation, chosen)
     client.send("POST", PATH, {"user_name": name, "password": chosen})
     _report(invocation, name, f"Created user {name}", chosen if is_random else None)
 
@@ -74,9 +77,27 @@ def password(*, name: str, file: str | None, is_random: bool) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     chosen = _new_password(invocation, name, file=file, is_random=is_random)
+    _mention_spaces(invocation, chosen)
     client.send("PUT", f"{PATH}/{segment(name)}/password", {"password": chosen}, repeatable=True)
     keep_password(client.server, name, chosen)
     _report(invocation, name, f"Changed the password of {name}", chosen if is_random else None)
+    _mention_stale_files(invocation, name, chosen)
+
+
+def _mention_stale_files(invocation: Invocation, name: str, password: str) -> None:
+    """Name the files that still have the user's old password: those in use, and those that kraft usually writes."""
+    from cli.client.client_properties import read_client_properties  # noqa: PLC0415 - slow to import
+
+    usual = [Path(file) for file in (invocation.command_config, *CLIENT_FILES) if file is not None]
+    stale = []
+    for path in {path.absolute(): path for path in usual if path.is_file()}.values():
+        with contextlib.suppress(Failure):
+            found = read_client_properties(path)
+            stale += [str(path)] if found.user == name and found.password != password else []
+    if stale:
+        invocation.notice(f"kraft: the old password is still in {' and '.join(stale)}: write the new one there.")
+    else:
+        invocation.notice(f"Clients of {name} need the new password, also in files of kraft client-config.")
 
 
 @command("list", only_prints=True)
@@ -129,6 +150,11 @@ def _new_password(invocation: Invocation, name: str, *, file: str | None, is_ran
             ExitCode.USAGE,
         )
     return str(click.prompt(f"New password of {name}", hide_input=True, confirmation_prompt="Again", err=True))
+
+
+def _mention_spaces(invocation: Invocation, password: str) -> None:
+    if password != password.strip():
+        invocation.notice("kraft: the password begins or ends with a space, which is part of it.")
 
 
 def _report(invocation: Invocation, name: str, done: str, shown_password: str | None) -> None:

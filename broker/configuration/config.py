@@ -79,6 +79,8 @@ def _read_settings(
                 raise
             warnings.append(str(error))
             setting = stated if is_only_reported(key) else stated._replace(value="")
+        if len(stated.written) > 1 and stated.written[0] == stated.written[-1] and stated.written[0] in "\"'":
+            warnings.append(f"{key} ({stated.source}): the quotes are part of the value, as in Java")
         has_paths = key not in others and (key in PATH_KEYS or is_path(key))
         found.append(_with_paths_from(folder, setting) if has_paths else setting)
     return found

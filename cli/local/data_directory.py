@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from broker.configuration.config_file import read_config_file, read_text, with_lines
-from broker.configuration.config_values import ConfigError
+from broker.configuration.config_values import ConfigError, format_endpoint, listeners, split_list
 from cli.terminal.failure import ExitCode, Failure
 
 FORMAT_VERSION: Final = 1
@@ -190,6 +190,24 @@ def _stated(node: LocalNode) -> dict[str, str] | None:
         return {setting.key: setting.value for setting in read_config_file(node.config_file)}
     except ConfigError:
         return None
+
+
+def kafka_address(node: LocalNode) -> str | None:
+    """Where Kafka clients reach the node, as its file says now; None if it has no listener for them."""
+    found = _stated(node) or {}
+    try:
+        own = listeners()(found["listeners"])
+        public = listeners()(found["advertised.listeners"]) if "advertised.listeners" in found else ()
+    except (KeyError, ValueError):
+        return node.kafka
+    of_controllers = split_list(found.get("controller.listener.names", "").upper())
+    of_brokers = found.get("inter.broker.listener.name", "").upper()
+    usable = [one for one in own if one.name.upper() not in of_controllers]
+    if not usable:
+        return None
+    chosen = min(usable, key=lambda one: one.name.upper() == of_brokers)
+    chosen = next((one for one in public if one.name.upper() == chosen.name.upper()), chosen)
+    return format_endpoint(chosen.host or node.host, chosen.port)
 
 
 def require_cluster(directory: Path) -> LocalCluster:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from broker.access.first_user import FIRST_USER
-from broker.configuration.config_file import read_config_file
+from broker.configuration.config_file import escaped, read_config_file
 from broker.configuration.config_values import ConfigError, endpoint, listeners, split_list
 from broker.configuration.meta_properties import (
     FORMATION_PROPERTIES,
@@ -99,7 +99,7 @@ def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
     """Write folders for further hosts, whose nodes join as brokers that do not vote."""
     authority = read_authority(cluster)
     first_id = 1 + max(node.node_id for node in cluster.nodes)
-    places = [f"{key}={value}" for key, value in _settings(cluster.nodes[0]).items() if key in PLACES]
+    places = [f"{key}={escaped(value)}" for key, value in _settings(cluster.nodes[0]).items() if key in PLACES]
     for node_id, host in enumerate(hosts, start=first_id):
         with _appearing(cluster.directory / host.folder) as building:
             node = replace(_node(node_id, host, building.parent, voters=0), directory=building)

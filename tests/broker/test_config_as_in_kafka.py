@@ -87,6 +87,11 @@ def test_a_path_that_exists_with_its_backslash_keeps_it(tmp_path):
     assert [r"a\b", "c:d", r"e\f"] == [path.name for path in config.log_directories]
 
 
+def test_quotes_stay_in_a_value_with_a_warning(tmp_path):
+    config, (warning,) = load(tmp_path, 'broker.rack="north"')
+    assert ('"north"', True) == (config.rack, "quotes are part of the value" in warning)
+
+
 def test_units_mean_the_same_in_every_source(tmp_path):
     config, _ = load(tmp_path, "log.retention.ms=7d\nlog.segment.bytes=1.5 GiB", KAFKA_LOG_ROLL_MS="12h")
     assert {"retention.ms": "604800000", "segment.bytes": "1610612736", "segment.ms": "43200000"} == (

@@ -31,6 +31,15 @@ def stop_brokers(world: World, *dead: int) -> None:
     world.settle()
 
 
+def test_partitions_of_users_are_named_before_internal_ones():
+    world = World(brokers=3)
+    world.ask(CreateTopicRequest(name="__consumer_offsets", replicas_assignments=((1, 2, 3),), internal=True))
+    world.create("pay", (1, 2, 3))
+    world.die(2, 3)
+    first, second, *_ = health(world).reasons
+    assert ("nodes 2 and 3 are down: start them", True) == (first, "(pay-0, __consumer_offsets-0)" in second)
+
+
 def test_a_healthy_cluster_has_no_reasons():
     found = health(cluster())
     assert found.healthy

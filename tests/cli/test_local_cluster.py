@@ -23,6 +23,8 @@ from cli.membership import growth
 from cli.terminal.invocation import Invocation
 
 pytestmark = pytest.mark.usefixtures("fake_nodes")
+FOLDER = ("--data-dir", "kraft-data")
+"""The environment of `kraft` names the fake cluster."""
 
 
 def pids(document) -> list[int]:
@@ -301,17 +303,26 @@ def test_a_pid_that_another_process_has_now_is_never_signalled(kraft, away):
         other.communicate(b"\n")
 
 
+def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
+    old = up(kraft)["nodes"][0]["kafka"]
+    kraft("down")
+    with (away / "kraft-data" / "node-1" / "server.properties").open("a") as file:
+        file.write("listeners=SASL_PLAINTEXT://127.0.0.1:1\nadvertised.listeners=SASL_PLAINTEXT\\://localhost\\:2\n")
+    ended = kraft("up")
+    assert (True, False) == ("Kafka clients: localhost:2\n" in ended.err, old in ended.out + ended.err)
+
+
 def test_status_lists_the_nodes_and_ends_with_5_if_one_is_down(kraft):
     found = up(kraft, "-n", "2")
-    assert 0 == kraft("status").code
+    assert 0 == kraft("status", *FOLDER).code
     os.kill(pids(found)[1], signal.SIGKILL)
     while node_process.process_identity(pids(found)[1]) is not None:
         time.sleep(0.01)  # sleeps: only its parent gets a signal when a process ends
-    ended = kraft("status", "--format", "json")
+    ended = kraft("status", *FOLDER, "--format", "json")
     assert 5 == ended.code
     assert ["ready", "down"] == [node["state"] for node in json.loads(ended.out)["nodes"]]
     assert "kraft: node 2 is down: kraft up\n" == ended.err
-    lines = kraft("status").out.splitlines()
+    lines = kraft("status", *FOLDER).out.splitlines()
     assert ["NOT WELL: 1 of 2 nodes ready, node 1 leads", "  - node 2 is down: kraft up", ""] == lines[:3]
     assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "PID", "HTTP"] == lines[3].split()
 
@@ -328,7 +339,7 @@ def test_status_starts_with_the_verdict(kraft, answering):
     up(kraft, "-n", "3")
     answering.brokers.pop(4)
     answering.place("pay", (1, 2, 3), (2, 3, 1))
-    ended = kraft("status")
+    ended = kraft("status", *FOLDER)
     assert (0, "") == (ended.code, ended.err)
     lines = ended.out.splitlines()
     assert "All well: 3 of 3 nodes ready, node 1 leads" == lines[0]
@@ -345,7 +356,7 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     answering.reasons = ["1 partition (pay-2) has no leader: waiting for any of the brokers [3], start them"]
     answering.brokers[2] |= {"lag_offsets_total": 1234}
     answering.add_broker(4, is_fenced=True)
-    ended = kraft("status")
+    ended = kraft("status", *FOLDER)
     assert (5, "") == (ended.code, ended.err)
     lines = ended.out.splitlines()
     assert lines[0].startswith("NOT WELL: 3 of 4 nodes ready, node 1 leads, 1 partition without a leader, ")
@@ -353,7 +364,7 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     assert "1,234" in lines[5]
     assert ["4", "fenced", "observer"] == lines[7].split()[:3]
     assert ["pay-2", "pay-0"] == [line.split()[0] for line in lines if line.startswith("pay-")]
-    document = json.loads(kraft("status", "--format", "json").out)
+    document = json.loads(kraft("status", *FOLDER, "--format", "json").out)
     assert (False, 2) == (document["healthy"], len(document["troubled_partitions"]))
     assert [True, True, True, False] == [node["is_local"] for node in document["nodes"]]
 
@@ -362,7 +373,7 @@ def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster
     up(kraft)
     unavailable = {"error_code": 50003, "message": "no leader yet"}
     cluster.rules.append(lambda *_: (503, unavailable))
-    ended = kraft("status", "--timeout", "2")
+    ended = kraft("status", *FOLDER, "--timeout", "2")
     assert (5, ["NOT WELL: 1 of 1 node ready, the quorum has no leader", "  - no leader yet"]) == (
         ended.code,
         ended.out.splitlines()[:2],
@@ -475,7 +486,7 @@ def test_a_damaged_cluster_file_is_reported(kraft, away):
     file = away / "kraft-data" / "cluster.json"
     whole = file.read_text()
     file.write_text(whole[:20])
-    assert "cluster.json is damaged" in kraft("status").err
+    assert "cluster.json is damaged" in kraft("status", *FOLDER).err
     file.write_text(whole)
 
 

@@ -157,6 +157,7 @@ def test_a_delimiter_is_found_across_pieces_of_input(pieces, delimiter):
             ["a", "b"],
         ),
         ("ä\nਊ\n".encode("utf-16"), "are pieces of UTF-16:", ["--encoding", "utf-16"], ["ä", "ਊ"]),
+        ("äö\nb".encode("utf-16-be"), "look like pieces of UTF-16:", ["--encoding", "utf-16-be"], ["äö", "b"]),
         ("\ufeffä\nb".encode("utf-16-be"), "are pieces of UTF-16:", ["--encoding", "utf-16"], ["ä", "b"]),
     ],
 )

@@ -42,6 +42,28 @@ def test_a_password_comes_from_stdin_or_a_file(kraft, users, away):
     assert (1, "wonder land") == (kraft("user", "password", "alice", "--new-password-file", "-").code, users["alice"])
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_new_password_has_no_byte_order_mark(kraft, users, away, encoding):
+    (away / "new").write_bytes(content := "wörd\r\n".encode(encoding))
+    kraft("user", "create", "alice", "--new-password-file", "new")
+    kraft("user", "create", "bob", "--new-password-file", "-", stdin=content)
+    assert {"alice": "wörd", "bob": "wörd"} == users
+
+
+def test_a_space_at_the_end_of_a_new_password_is_kept_and_mentioned(kraft, users):
+    assert "ends with a space" in kraft("user", "create", "alice", "--new-password-file", "-", stdin=b"word \n").err
+    assert {"alice": "word "} == users
+
+
+def test_a_file_with_the_old_password_is_named(kraft, users, away):
+    users |= {"alice": "old", "bob": "old"}
+    (away / "client.properties").write_text(
+        "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=alice\nsasl.password=old"
+    )
+    assert "old password is still in client.properties" in kraft("user", "password", "alice", "--random").err
+    assert "Clients of bob need the new password" in kraft("user", "password", "bob", "--random").err
+
+
 def test_a_random_password_is_alone_on_stdout(kraft, users):
     ended = kraft("user", "create", "app", "--random")
     assert (0, users["app"] + "\n") == (ended.code, ended.out)
