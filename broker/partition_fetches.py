@@ -9,19 +9,21 @@ session or a wait outlives the ACLs that allowed it. Invariants:
 - if a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`;
 - if any partition has records, the answer has at least one batch, whatever `max_bytes` says, so clients make progress;
 - a partition is skipped only if nothing has happened since its last read. All are read at least every `read_all_s`,
-  since some changes have no event (retention moves the log start).
+  since some changes have no event (retention moves the log start);
+- a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
+from broker.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.replication.own_syncs import OWN_SYNC_S_MAX
-from broker.replication.replica import Fetched, Replica
+from broker.replication.replica import Replica
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
@@ -29,39 +31,9 @@ T = TypeVar("T")
 TopicKey = UUID | str
 """The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
 READ_ALL_S: Final = 5.0
+READ_AT_ONCE: Final = 1_000
 READ_AGAIN_S: Final = 0.005
 """Delay between reads of a fetch that waits longer than this for many bytes, since each reads all records again."""
-
-
-class ReadPosition(NamedTuple):
-    """Where one partition is read from; an epoch of -1 is not checked."""
-
-    fetch_offset: int
-    max_bytes: int
-    current_leader_epoch: int = -1
-    last_fetched_epoch: int = -1
-    log_start_offset: int = -1
-    """The follower's log start; -1 if unknown."""
-
-
-class Follower(NamedTuple):
-    """The broker that fetches, with its registered epoch."""
-
-    broker_id: int
-    broker_epoch: int
-
-
-class FetchBounds(NamedTuple):
-    max_bytes: int
-    min_bytes: int
-    max_wait_ms: int
-
-
-class FetchResult(NamedTuple):
-    """The records of one partition, or the reason why there are none."""
-
-    fetched: Fetched | None
-    refused: RefusedError | None
 
 
 class FetchedPartition:
@@ -117,9 +89,10 @@ class FetchSet:
         self._topics: dict[TopicKey, dict[int, FetchedPartition]] = {}
         self._purgatory = purgatory
         self._is_watching = False
+        self._count = 0
 
     def __len__(self) -> int:
-        return sum(map(len, self._topics.values()))
+        return self._count
 
     def __iter__(self) -> Iterator[FetchedPartition]:
         for partitions in self._topics.values():
@@ -136,9 +109,12 @@ class FetchSet:
             partition = partitions.get(index)
             if partition is None:
                 partition = partitions[index] = FetchedPartition(self, topic, index, position)
+                self._count += 1
             else:
                 partition.position = position
             unread[partition] = None
+        if not partitions:
+            del self._topics[topic]
 
     def drop(self, topic: TopicKey, indexes: Iterable[int]) -> None:
         """Stop fetching these partitions; no effect on others."""
@@ -147,6 +123,7 @@ class FetchSet:
             return
         for index in indexes:
             if (partition := partitions.pop(index, None)) is not None:
+                self._count -= 1
                 self.unread.pop(partition, None)
                 self._unwatch(partition)
                 self._report_departure(partition, is_disconnected=False)
@@ -268,7 +245,9 @@ class PartitionFetches:
             fetched.mark_all_unread()
         reading = _Reading(self, fetched, bounds)
         reading.read()
-        if reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync):
+        if not reading.rest and (
+            reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync)
+        ):
             return respond(reading.answers)
         return _WaitingFetch(self._loop, reading, respond, self._waiting).future
 
@@ -328,7 +307,7 @@ class PartitionFetches:
                     is_read_again=is_read_again,
                 )
         except RefusedError as refused:
-            return FetchResult(None, refused)
+            return FetchResult(None, refused.with_traceback(None))  # its frames take ten times the memory
         return FetchResult(found, None)
 
     def _find(self, partition: FetchedPartition, fetched: FetchSet) -> Replica:
@@ -348,7 +327,17 @@ class PartitionFetches:
 class _Reading:
     """Collects the answer of one fetch."""
 
-    __slots__ = ("_fetches", "_has_read", "_is_full", "_size_bytes", "answers", "bounds", "fetched", "must_answer")
+    __slots__ = (
+        "_fetches",
+        "_has_read",
+        "_is_full",
+        "_size_bytes",
+        "answers",
+        "bounds",
+        "fetched",
+        "must_answer",
+        "rest",
+    )
 
     def __init__(self, fetches: PartitionFetches, fetched: FetchSet, bounds: FetchBounds) -> None:
         self._fetches = fetches
@@ -356,6 +345,8 @@ class _Reading:
         self.bounds = bounds
         self.answers: Answers = {}
         self.must_answer = False
+        self.rest: list[FetchedPartition] = []
+        """What the last `read` has left for the next one."""
         self._has_read = False
         self._is_full = False
         self._size_bytes = 0
@@ -378,10 +369,10 @@ class _Reading:
         )
 
     def read(self) -> None:
-        """Read all partitions that may have changed, and replace their earlier results."""
+        """Read the partitions that may have changed, or the next of them, and replace their earlier results."""
         fetched, answers, max_bytes = self.fetched, self.answers, self.bounds.max_bytes
         is_follower = fetched.follower is not None
-        for partition in list(fetched.unread):
+        for partition in self._next_partitions():
             before = answers.get(partition)
             if before is not None and before.fetched is not None:
                 self._size_bytes -= len(before.fetched.slice.data)
@@ -407,13 +398,35 @@ class _Reading:
             fetched.on_read(partition, had_its_turn=size_bytes > 0, has_more=partition.position.fetch_offset < end)
             if is_follower and self._has_read:
                 fetched.unread.setdefault(partition)  # a follower's progress counts with its next request
-        self._has_read = True
+        self._has_read = self._has_read or not self.rest
+
+    def _next_partitions(self) -> list[FetchedPartition]:
+        unread = self.fetched.unread
+        if not self.rest:
+            partitions = list(unread)
+            if len(partitions) <= READ_AT_ONCE:
+                return partitions
+            self.rest = partitions
+        some = [partition for partition in self.rest[:READ_AT_ONCE] if partition in unread]  # else it was dropped
+        del self.rest[:READ_AT_ONCE]
+        return some
 
 
 class _WaitingFetch:
     """A fetch that waits for more records; reads changed partitions again, once per turn of the loop."""
 
-    __slots__ = ("_again", "_is_late", "_loop", "_reading", "_respond", "_timer", "_waiting", "future")
+    __slots__ = (
+        "_again",
+        "_has_changed",
+        "_is_late",
+        "_is_over",
+        "_loop",
+        "_reading",
+        "_respond",
+        "_timer",
+        "_waiting",
+        "future",
+    )
 
     def __init__(
         self,
@@ -427,13 +440,15 @@ class _WaitingFetch:
         self._respond = respond
         self._waiting = waiting
         self._again: asyncio.Handle | None = None
-        self._is_late = False
+        self._has_changed = self._is_over = self._is_late = False
         self._timer = loop.call_later(reading.bounds.max_wait_ms / 1000, self._on_deadline)
         self.future: asyncio.Future[Any] = loop.create_future()
         self.future.add_done_callback(self._on_done)
         waiting[self] = None
         reading.fetched.waiting = self
         reading.fetched.watch()
+        if reading.rest:
+            self._again = loop.call_soon(self._read_again)
 
     @property
     def fetched(self) -> FetchSet:
@@ -446,16 +461,13 @@ class _WaitingFetch:
             self._answer()
 
     def _on_deadline(self) -> None:
-        if self.future.done():
-            return
-        self._reading.read()
-        if self._reading.lacks_own_sync:
-            self._is_late = True
-            self._timer = self._loop.call_later(OWN_SYNC_S_MAX, self.finish)
-        else:
-            self._answer()
+        self._is_over = True
+        if self._again is not None:
+            self._again.cancel()
+        self._read_again()
 
     def on_change(self) -> None:
+        self._has_changed = True
         if self._again is not None:
             return
         bounds = self._reading.bounds
@@ -468,9 +480,20 @@ class _WaitingFetch:
         self._again = None
         if self.future.done():
             return
-        self._reading.read()
-        if self._reading.is_enough or (self._is_late and not self._reading.lacks_own_sync):
+        reading = self._reading
+        if not reading.rest:
+            self._has_changed = False
+        reading.read()
+        if reading.rest:
+            self._again = self._loop.call_soon(self._read_again)
+        elif reading.is_enough or (self._is_over and not reading.lacks_own_sync):
             self._answer()
+        else:
+            if self._is_over and not self._is_late:
+                self._is_late = True
+                self._timer = self._loop.call_later(OWN_SYNC_S_MAX, self.finish)
+            if self._has_changed:  # since the first step of this reading
+                self.on_change()
 
     def _answer(self) -> None:
         self.future.set_result(self._respond(self._reading.answers))

@@ -4,13 +4,16 @@ What a step iterates over must not change during a pause: take a copy of a list 
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+import heapq
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from itertools import islice
 from time import perf_counter
 from typing import Any, Final, TypeVar
 
 STEP_S: Final = 0.005
 """Far below what a client notices, and long enough that the pauses cost nothing."""
+FILTERED_AT_ONCE: Final = 200
+SORTED_AT_ONCE: Final = 2_000
 TASKS_AT_ONCE: Final = 50
 """New tasks begin in the same turn of the loop, so only so many are made for one turn."""
 
@@ -45,6 +48,17 @@ class Pace:
                 await self.pause_if_due()
         return found
 
+    async def finish(self, steps: Generator[None, None, Result]) -> Result:
+        """Return the result of a generator that yields wherever it may be paused."""
+        try:
+            while True:
+                next(steps)
+                if perf_counter() >= self._due_s:
+                    await self.pause_if_due()
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
 
 async def collect(items: Iterable[Item]) -> list[Item]:
     """As `Pace.collect`, for work that has only this one list."""
@@ -68,6 +82,23 @@ async def convert_in_runs(
     return [result for run in converted for result in run]
 
 
+async def keep(is_kept: Callable[[Item], object], items: Iterable[Item]) -> list[Item]:
+    """As `filter`, with pauses also while nothing is kept."""
+    kept = await collect([item for item in run if is_kept(item)] for run in runs(items, FILTERED_AT_ONCE))
+    return [item for run in kept for item in run]
+
+
+async def sort(items: Iterable[Item], *, key: Callable[[Item], Any] | None = None) -> list[Item]:
+    """As `sorted`."""
+    pace, by = Pace(), key or _itself
+    parts = await pace.collect(sorted(run, key=by) for run in runs(await pace.collect(items), SORTED_AT_ONCE))
+    return parts[0] if len(parts) == 1 else await pace.collect(heapq.merge(*parts, key=by))
+
+
+def _itself(item: Any) -> Any:
+    return item
+
+
 async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result]:
     """As `asyncio.gather`, but the tasks begin in several turns of the loop. The first error cancels the others."""
     tasks: list[asyncio.Task[Result]] = []
@@ -78,10 +109,31 @@ async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Resu
             tasks += map(asyncio.create_task, run)
         return await asyncio.gather(*tasks)
     except BaseException:
-        for task in tasks:
-            if not task.cancel() and not task.cancelled():
-                task.exception()  # otherwise asyncio logs it
+        _cancel(tasks)
         raise
+
+
+async def first_results(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result | None]:
+    """Run them until one has ended, and cancel the others, which have None; both in several turns of the loop."""
+    tasks: list[asyncio.Task[Result]] = []
+    try:
+        for run in runs(coroutines, TASKS_AT_ONCE):
+            if tasks:
+                await asyncio.sleep(0)
+            tasks += map(asyncio.create_task, run)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        return [task.result() if task.done() and not task.cancelled() else None for task in tasks]
+    finally:
+        _cancel(tasks)
+
+
+def _cancel(tasks: list[asyncio.Task[Any]]) -> None:
+    for task in tasks[-TASKS_AT_ONCE:]:
+        if not task.cancel() and not task.cancelled():
+            task.exception()  # otherwise asyncio logs it
+    del tasks[-TASKS_AT_ONCE:]
+    if tasks:
+        asyncio.get_running_loop().call_soon(_cancel, tasks)
 
 
 async def in_thread_if(is_long: bool, work: Callable[[], Result]) -> Result:  # noqa: FBT001 - it reads as a sentence

@@ -8,16 +8,26 @@ allocates at most a small multiple of the bytes.
 import struct
 from typing import Final, TypeVar
 
-from wire.decoding import DecodeError, Decoder, decoder
+from wire.decoding import DecodeError, Decoder, RequestDecoder, TooManyEntriesError, decoder, request_decoder
 from wire.encoding import Encoder, encoder
 from wire.schema import Buffer, Message
 
-__all__ = ["DecodeError", "EncodeError", "decode", "decode_from", "encode"]
+__all__ = [
+    "DecodeError",
+    "EncodeError",
+    "TooManyEntriesError",
+    "decode",
+    "decode_from",
+    "decode_request",
+    "decoding_error",
+    "encode",
+]
 
 _MessageType = TypeVar("_MessageType", bound=Message)
 
 _DECODERS: Final[dict[tuple[type[Message], int], Decoder]] = {}
 _ENCODERS: Final[dict[tuple[type[Message], int], Encoder]] = {}
+_REQUEST_DECODERS: Final[dict[tuple[type[Message], int], RequestDecoder]] = {}
 
 
 class EncodeError(ValueError):
@@ -31,9 +41,10 @@ def encode(message: Message, version: int) -> list[Buffer]:
     """
     compiled = _ENCODERS.get((type(message), version)) or _compiled_encoder(type(message), version)
     try:
-        return compiled(message)
+        buffers: list[Buffer] = compiled(message)
     except (struct.error, TypeError, AttributeError, UnicodeEncodeError) as error:
         raise EncodeError(f"{type(message).__name__} v{version}: {error}") from error
+    return buffers
 
 
 def decode(cls: type[_MessageType], buffer: Buffer, version: int, *, exact: bool = False) -> _MessageType:
@@ -52,10 +63,28 @@ def decode_from(cls: type[_MessageType], buffer: Buffer, position: int, version:
     compiled = _DECODERS.get((cls, version)) or _compiled_decoder(cls, version)
     try:
         return compiled(memoryview(buffer), position, len(buffer))
-    except DecodeError as error:
-        raise DecodeError(f"{cls.__name__} v{version}: {error}") from None
-    except (struct.error, IndexError):
-        raise DecodeError(f"{cls.__name__} v{version}: ends before its fields do") from None
+    except (DecodeError, struct.error, IndexError) as error:
+        raise decoding_error(cls, version, error) from None
+
+
+def decode_request(cls: type[Message], body: memoryview, version: int, entries_max: int) -> Message:
+    """As `decode`, for a version that exists; raises TooManyEntriesError before it decodes more than `entries_max`."""
+    compiled = _REQUEST_DECODERS.get((cls, version))
+    if compiled is None:
+        is_flexible = cls.wire_versions.is_flexible(version)
+        compiled = _REQUEST_DECODERS[cls, version] = request_decoder(cls, version, flexible=is_flexible, in_steps=False)
+    try:
+        request: Message = compiled(body, len(body), entries_max)
+    except (DecodeError, struct.error, IndexError) as error:
+        raise decoding_error(cls, version, error) from None
+    return request
+
+
+def decoding_error(cls: type[Message], version: int, error: Exception) -> DecodeError:
+    """Return the error of a generated decoder as a DecodeError that names the message."""
+    if isinstance(error, DecodeError):
+        return type(error)(f"{cls.__name__} v{version}: {error}")
+    return DecodeError(f"{cls.__name__} v{version}: ends before its fields do")
 
 
 def _compiled_encoder(cls: type[Message], version: int) -> Encoder:

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from wire.codec import DecodeError, decode, decode_from, encode
+from wire.codec import DecodeError, decode, decode_from, decode_request, encode
 from wire.frames import LENGTH_BYTES, FrameLengthError, Frames, ReceiveBuffers
 from wire.messages import API, Api, ApiKey
 from wire.messages.headers import RequestHeader, ResponseHeader
@@ -26,6 +26,7 @@ __all__ = [
     "RequestFrame",
     "RequestHeader",
     "ServerConnection",
+    "frame_answer",
     "read_request",
 ]
 
@@ -34,6 +35,7 @@ _REQUEST_START: Final = struct.Struct(">hh")  # api_key, api_version, in every v
 _REQUEST_IDS: Final = struct.Struct(">hhi")  # and the correlation id
 _RESPONSE_START: Final = struct.Struct(">ii")  # the length, the correlation id
 _CORRELATION_ID_BYTES: Final = 4
+_API_VERSIONS: Final = ApiKey.API_VERSIONS.value
 _NO_TAGS: Final = b"\x00"
 
 CORRELATION_ID_MAX: Final = 0x7FFFFFFF
@@ -61,6 +63,11 @@ class RequestFrame(Struct, frozen=True, gc=False):
         """Decode the body; raises DecodeError."""
         header = self.header
         return decode_from(API[header.api_key].request, self.body, 0, header.api_version)[0]
+
+    def short_request(self, entries_max: int) -> Message:
+        """As `request`, for a known version; raises TooManyEntriesError before it decodes more entries."""
+        header = self.header
+        return decode_request(API[header.api_key].request, self.body, header.api_version, entries_max)
 
 
 class InvalidFrameError(DecodeError):
@@ -155,15 +162,19 @@ class ServerConnection:
         api = API[header.api_key]
         if version is None:
             version = header.api_version
-        is_flexible = version >= api.flexible_from
-        if api.key is ApiKey.API_VERSIONS:
-            is_flexible = False  # every client must be able to read this header (KIP-511)
-            version = version if version in api.versions else 0
-        buffers = encode(response, version)
-        size = _CORRELATION_ID_BYTES + is_flexible + sum(map(len, buffers))
-        start = _RESPONSE_START.pack(size, header.correlation_id)
-        buffers[0] = b"".join((start, _NO_TAGS, buffers[0]) if is_flexible else (start, buffers[0]))
-        return buffers
+        if api.key is ApiKey.API_VERSIONS and version not in api.versions:
+            version = 0
+        return frame_answer(header, encode(response, version), is_flexible=version >= api.flexible_from)
+
+
+def frame_answer(request: RequestHeader, buffers: list[Buffer], *, is_flexible: bool) -> list[Buffer]:
+    """Put the length and the header before an encoded response."""
+    if request.api_key == _API_VERSIONS:
+        is_flexible = False  # every client must be able to read this header (KIP-511)
+    size = _CORRELATION_ID_BYTES + is_flexible + sum(map(len, buffers))
+    start = _RESPONSE_START.pack(size, request.correlation_id)
+    buffers[0] = b"".join((start, _NO_TAGS, buffers[0]) if is_flexible else (start, buffers[0]))
+    return buffers
 
 
 class ClientConnection:

@@ -35,16 +35,27 @@ from wire.source import Source
 from wire.text import AS_JAVA
 
 Decoder = Callable[[memoryview, int, int], tuple[Any, int]]
+RequestDecoder = Callable[[memoryview, int, int], Any]
 
 # The limit of array elements and tagged fields in one message. An element may need fifty times its bytes and half a
 # microsecond: without a limit a frame of 100 MiB takes gigabytes and half a minute. Integers do not count.
 ELEMENTS_MAX: Final = 250_000
+TEXT_BYTES_AN_ENTRY: Final = 256
+"""Names are hashed, checked and repeated in answers, so in a request a long one counts as several elements."""
+TEXT_BYTES_MAX: Final = 2**15 - 1
+"""Of a string in a request, as in Kafka."""
 
 
 class DecodeError(ValueError):
     """The bytes are malformed; the connection must close."""
 
     __slots__ = ()  # without it, the fields of compiled subclasses would overwrite those of this class
+
+
+class TooManyEntriesError(DecodeError):
+    """The message has more array elements than the caller allows."""
+
+    __slots__ = ()
 
 
 def decoder(message: type[Message], version: int, *, flexible: bool) -> Decoder:
@@ -56,12 +67,29 @@ def decoder(message: type[Message], version: int, *, flexible: bool) -> Decoder:
     )
 
 
+def request_decoder(message: type[Message], version: int, *, flexible: bool, in_steps: bool) -> RequestDecoder:
+    """Return `decode(buffer, limit, elements_left) -> message`, for which integers and long strings count too.
+
+    `in_steps`: it is a generator, which yields after each element.
+    """
+    writer = _DecoderWriter(version, flexible=flexible, is_request=True, in_steps=in_steps)
+    writer.source.line("position = 0")
+    if in_steps:
+        writer.source.line("yield")
+    writer.source.line(f"return {writer.message(message)}")
+    return writer.source.compile_function(
+        "decode(buffer, limit, elements_left)", title=f"decode {message.__name__} v{version}"
+    )
+
+
 class _DecoderWriter:
     """Generates code that reads fields in wire order; `_run` collects fields of constant size for one unpack."""
 
-    def __init__(self, version: int, *, flexible: bool) -> None:
+    def __init__(self, version: int, *, flexible: bool, is_request: bool = False, in_steps: bool = False) -> None:
         self.version = version
         self.flexible = flexible
+        self._is_request = is_request
+        self._in_steps = in_steps
         self.source = Source()
         self._run: list[tuple[str, str]] = []  # (code, local)
         for name, value in (
@@ -73,6 +101,7 @@ class _DecoderWriter:
             ("wrong_count", wrong_count),
             ("wrong_size", wrong_size),
             ("too_many_elements", too_many_elements),
+            ("count_text", count_text),
             ("unpack_from", struct.unpack_from),
         ):
             self.source.names[name] = value
@@ -171,6 +200,9 @@ class _DecoderWriter:
             self.source.line(f"truncated({name!r}, {size}, limit - position)")
         match kind:
             case Text():
+                if self._is_request:
+                    with self.source.block(f"if {size} >= {TEXT_BYTES_AN_ENTRY}"):
+                        self.source.line(f"elements_left = count_text({name!r}, {size}, elements_left)")
                 expression = f'str(buffer[position:end], "utf-8", "{AS_JAVA}")'
             case Blob():
                 expression = "bytes(buffer[position:end])"
@@ -195,6 +227,8 @@ class _DecoderWriter:
         with self.source.block(f"if {size} * {least} > limit - position"):
             self.source.line(f"wrong_count({name!r}, {size}, limit - position)")
         if isinstance(element, Fixed) and element.code in NUMBERS:
+            if self._is_request:
+                self._count_elements(size)
             unpackers = self.source.bind("unpackers", _UNPACKERS[element.code])
             with self.source.block(f"if {size} < {len(_UNPACKERS[element.code])}"):
                 self.source.line(f"{target} = list({unpackers}[{size}](buffer, position))")
@@ -208,6 +242,8 @@ class _DecoderWriter:
             expression = self.value(element, name, flexible=self.flexible)
             self.flush()
             self.source.line(f"{target}.append({expression})")
+            if self._in_steps:
+                self.source.line("yield")
 
     def _count_elements(self, count: str) -> None:
         self.source.line(f"elements_left -= {count}")
@@ -326,6 +362,16 @@ def skip_tagged(buffer: memoryview, position: int, count: int, elements_left: in
     return position, elements_left
 
 
+def count_text(name: str, size: int, elements_left: int) -> int:
+    """Return the remaining number of elements after a long string."""
+    if size > TEXT_BYTES_MAX:
+        raise DecodeError(f"{name} has {size} bytes, a string may have {TEXT_BYTES_MAX}")
+    elements_left -= size // TEXT_BYTES_AN_ENTRY
+    if elements_left < 0:
+        too_many_elements()
+    return elements_left
+
+
 def truncated(name: str, size: int, left: int) -> NoReturn:
     raise DecodeError(f"{name} has a length of {size} bytes, {left} are left")
 
@@ -339,7 +385,7 @@ def wrong_size(name: str) -> NoReturn:
 
 
 def too_many_elements() -> NoReturn:
-    raise DecodeError(f"more than {ELEMENTS_MAX} elements")
+    raise TooManyEntriesError("too many elements")
 
 
 def null(name: str, size: int) -> NoReturn:

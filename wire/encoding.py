@@ -14,7 +14,6 @@ from wire.schema import (
     NUMBERS,
     Array,
     Blob,
-    Buffer,
     Field,
     Fixed,
     Kind,
@@ -26,13 +25,18 @@ from wire.schema import (
 )
 from wire.source import Source
 
-Encoder = Callable[[Any], list[Buffer]]
+Encoder = Callable[[Any], Any]
 
+PARTS_MAX: Final = 4_096
+"""An encoder in steps joins its parts at this number, since each takes more memory than it holds."""
 _CONSTANTS: Final = frozenset({"-1", "0", "1"})
 
 
-def encoder(message: type[Message], version: int, *, flexible: bool) -> Encoder:
-    writer = _EncoderWriter(version, flexible=flexible)
+def encoder(message: type[Message], version: int, *, flexible: bool, in_steps: bool = False) -> Encoder:
+    """`in_steps`: the function is a generator, which yields after each element of an array."""
+    writer = _EncoderWriter(version, flexible=flexible, in_steps=in_steps)
+    if in_steps:
+        writer.source.line("yield")
     writer.source.line("buffers = []")
     writer.source.line("parts = []")
     writer.source.line("append = parts.append")
@@ -47,7 +51,8 @@ def encoder(message: type[Message], version: int, *, flexible: bool) -> Encoder:
 class _EncoderWriter:
     """Generates code that writes fields in wire order; `_run` collects values of constant size for one pack."""
 
-    def __init__(self, version: int, *, flexible: bool) -> None:
+    def __init__(self, version: int, *, flexible: bool, in_steps: bool = False) -> None:
+        self._in_steps = in_steps
         self.version = version
         self.flexible = flexible
         self.source = Source()
@@ -134,6 +139,11 @@ class _EncoderWriter:
         with self.source.block(f"for {item} in {target}"):
             self.value(element, name, item, flexible=self.flexible)
             self.flush()
+            if self._in_steps:
+                with self.source.block(f"if len(parts) > {PARTS_MAX}"):
+                    self.source.line('buffers.append(b"".join(parts))')
+                    self.source.line("parts.clear()")
+                self.source.line("yield")
 
     def length(self, size: str, *, flexible: bool, code: str) -> None:
         """Write the collected values and a length or count."""

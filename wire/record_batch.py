@@ -24,6 +24,7 @@ from wire.records import (
     encode_records,
     invalid,
     parse_records,
+    record_runs,
 )
 
 __all__ = [
@@ -73,6 +74,10 @@ SEQUENCE_MAX: Final = 2**31 - 1
 Buffer = bytes | bytearray | memoryview
 
 assert _HEADER.size == HEADER_BYTES
+
+
+WHOLE_BYTES_MAX: Final = 128 * 1024
+"""More bytes of records could take too long to parse at once: a header may have only two."""
 
 
 class RecordBatch:
@@ -178,12 +183,31 @@ class RecordBatch:
 
     def records(self) -> list[Record]:
         """Decompress and parse the records; raises RefusedError(INVALID_RECORD)."""
-        start = self.position + HEADER_BYTES
-        data = bytes(memoryview(self.source)[start : self.position + self.size_bytes])
+        return self._parse(self._plain_records(), self.record_count)
+
+    def record_runs(self, start_offset: int) -> Iterator[list[Record]]:
+        """As `records`, but a large batch in several lists, from the one with `start_offset` on."""
+        data, count = self._plain_records(), self.record_count
+        if len(data) <= WHOLE_BYTES_MAX or not 0 <= count <= RECORDS_PER_BATCH_MAX:
+            yield self._parse(data, count)
+            return
+        last_offset = -1
+        for run, run_count in record_runs(data, count=count, skipped=start_offset - self.base_offset):
+            records = self._parse(run, run_count)
+            if records and records[0].offset <= last_offset:
+                raise RefusedError(ErrorCode.INVALID_RECORD, "the offsets of the records do not rise")
+            last_offset = records[-1].offset if records else last_offset
+            yield records
+
+    def _plain_records(self) -> bytes:
+        data = bytes(memoryview(self.source)[self.position + HEADER_BYTES : self.position + self.size_bytes])
         compression = self.compression
+        return decompress(compression, data) if compression else data
+
+    def _parse(self, data: bytes, count: int) -> list[Record]:
         return parse_records(
-            decompress(compression, data) if compression else data,
-            count=self.record_count,
+            data,
+            count=count,
             base_offset=self.base_offset,
             last_offset_delta=self.last_offset_delta,
             base_timestamp=self.base_timestamp,

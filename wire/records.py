@@ -7,7 +7,8 @@ value has length -1. Malformed records raise RefusedError(INVALID_RECORD).
 This is the hot path of the HTTP API, so common records are parsed inline, and others field by field in `_parse_record`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice, repeat
 from operator import le
 from typing import Final, NamedTuple
@@ -33,6 +34,7 @@ RECORD_BYTES_MIN: Final = 7
 # One compressed MiB can hold ten million empty records, whose objects would take gigabytes. Brokers refuse to store
 # larger batches, so every stored one can be parsed.
 RECORDS_PER_BATCH_MAX: Final = 1 << 19
+RUN_BYTES: Final = 32 * 1024
 TIMESTAMP_MAX: Final = 1 << 62  # also for deltas: sums of two stay within Kafka's 64 bits
 _TABLE_SIZE: Final = 8192  # varints of at most two bytes
 _REACH_BYTES: Final = 160  # at least the 138 bytes that the inline parser may read beyond a misread record
@@ -163,6 +165,29 @@ def parse_records(
     if append_timestamp is not None:
         return [record._replace(timestamp_ms=append_timestamp) for record in records]
     return records
+
+
+def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[bytes, int]]:
+    """Cut `count` records into runs of about `RUN_BYTES` for `parse_records`; yields each with its number of records.
+
+    Leaves out runs with only offset deltas below `skipped`. The last run has all bytes that remain, right or wrong.
+    """
+    start = position = last = taken = 0
+    with suppress(IndexError):
+        while taken < count - 1:
+            last, length = position, data[position]
+            position += 1
+            if length > 0x7F:
+                length, position = read_varint(data, last)
+                length *= 2
+            position += abs(length) >> 1
+            taken += 1
+            if position - start >= RUN_BYTES:
+                _, at = read_varint(data, read_varint(data, last)[1] + 1, bytes_max=10)
+                if read_varint(data, at)[0] >= skipped:
+                    yield data[start:position], taken
+                start, count, taken = position, count - taken, 0
+    yield data[start:], count
 
 
 def _check_offsets(offsets: list[int], first: int, last: int) -> None:

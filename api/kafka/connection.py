@@ -27,6 +27,8 @@ from api.kafka.flow.outgoing import OutgoingAnswers
 from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.throttle import Throttle
+from api.kafka.list_rules import ONE_AT_A_TIME
+from api.kafka.lists.long_messages import encode_long_answer, is_long_answer
 from api.kafka.login.login import TOO_FAST, Login
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.records.produce import NoAnswerError
@@ -40,6 +42,7 @@ from broker.metrics import FOLLOWERS
 from kraft.peer_connection import watch_for_dead_peer
 from kraft.peer_tls import is_certificate_of
 from wire.answer_errors import error_codes
+from wire.codec import TooManyEntriesError
 from wire.connection import (
     DecodeError,
     InvalidFrameError,
@@ -109,7 +112,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._unhandled: deque[RequestFrame] = deque()
         self._pending: deque[PendingAnswer] = deque()
         self._pending_bytes = 0
-        self._waiting_fetch = False
+        self._waiting_apis: set[int] = set()
         self._has_follower = False
         self._is_paused = False
         self._is_draining = False
@@ -237,8 +240,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _may_handle(self, frame: RequestFrame) -> bool:
         settings = self._settings
-        if self._waiting_fetch and frame.header.api_key == ApiKey.FETCH:
-            return False  # one fetch at a time, since each may hold as many bytes as the largest answer
+        if self._order.is_held or (self._waiting_apis and frame.header.api_key in self._waiting_apis):
+            return False  # an answer that may be large is not counted before it is encoded: one at a time
         return (
             len(self._pending) < settings.pipelined_requests_max
             and self._pending_bytes < settings.pipelined_bytes_max
@@ -289,10 +292,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _add_answer(self, header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]) -> int:
         """Add the answer to `out` and return its size, or let it wait for its turn."""
+        if isinstance(answer, Message) and is_long_answer(answer):
+            self._waiting_apis.add(header.api_key)
+            answer = asyncio.ensure_future(encode_long_answer(self, header, answer))
         if isinstance(answer, PendingProduce):
             self._pending.append(answer)
         elif isinstance(answer, asyncio.Future):
-            self._waiting_fetch = self._waiting_fetch or header.api_key == ApiKey.FETCH
+            if header.api_key in ONE_AT_A_TIME or self._order.is_held:
+                self._waiting_apis.add(header.api_key)
             self._pending.append(PendingAnswer(header, answer, began_s))
             answer.add_done_callback(self._on_answer)
         elif answer is not None and self._pending:
@@ -308,12 +315,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self.throttle.usage.is_active and not self.identity.is_node:
             return self._throttled_answer(served, frame)
         if served is not PRODUCE:
-            return self._order.answer(self, served, frame.header, frame.request())
+            return self._order.decode_and_answer(self, served, frame)
         answer = self._repeated.handle(served, frame, began_s)
         if not isinstance(answer, NotRepeated):
             self._order.until_handled = None
             return answer
-        request = frame.request()
+        try:
+            request = frame.short_request(served.lists.at_once)
+        except TooManyEntriesError:
+            return self._order.answer_long(self, served, frame)
         usual = self._order.answer(self, served, frame.header, request)
         self._repeated.learn(frame, request)
         return usual
@@ -327,7 +337,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             quota_client(self.identity, header.client_id),
             header.api_key,
             frame.size_bytes,
-            lambda: self._order.answer(self, served, header, frame.request()),
+            lambda: self._order.decode_and_answer(self, served, frame),
         )
 
     def _keep(self, frame: RequestFrame) -> None:
@@ -397,12 +407,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
             elif not pending.future.done():
                 break
             elif pending.future.cancelled() or pending.future.exception() is not None:
+                self._outgoing.write(out)
                 self._fail(None if pending.future.cancelled() else pending.future.exception())
                 return
+            elif isinstance(answer := pending.future.result(), Message) and is_long_answer(answer):
+                pending.future = asyncio.ensure_future(encode_long_answer(self, pending.header, answer))
+                pending.future.add_done_callback(self._on_answer)
+                break
             else:
-                out += self._encode(pending.header, pending.future.result())
-                if pending.header.api_key == ApiKey.FETCH:
-                    self._waiting_fetch = False
+                out += answer if isinstance(answer, list) else self._encode(pending.header, answer)
+                self._waiting_apis.discard(pending.header.api_key)
             self._pending.popleft()
             self._on_answered(self._counted_as(pending.header), pending.began_s)
         if out:
@@ -501,6 +515,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _fail(self, error: BaseException | None) -> None:
         """Handle a bug in a handler: a broken invariant stops the node, any other exception closes the connection."""
+        if isinstance(error, DecodeError):  # of a long request, which is the last one that was handled
+            self._pending.clear()
+            self._refuse("a request cannot be answered", error)
+            return
         if isinstance(error, AssertionError):
             self._context.node.fail(error)
         elif isinstance(error, NoAnswerError):

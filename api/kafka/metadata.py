@@ -19,6 +19,7 @@ from api.kafka.leaders import reachable_leader
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
+from broker.steps import Pace, begin, gather
 from metadata.image import Endpoint, Image, Partition, Topic
 from metadata.requests import CreateTopicRequest
 from metadata.topic_names import INTERNAL_TOPICS, check_name
@@ -52,7 +53,7 @@ def handle(
         }
         if missing:
             return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))
-    return _answer(caller, header.api_version, request, {})
+    return begin(_answer(caller, header.api_version, request, {}))
 
 
 async def _create_missing(
@@ -60,9 +61,9 @@ async def _create_missing(
 ) -> MetadataResponse:
     """Create the missing topics, all at once; the answer has a code for each that failed."""
     quota = MutationQuota(caller.throttle, caller.identity, header, refuses_since=None)
-    outcomes = await asyncio.gather(*(_create(caller, name, quota) for name in names))
+    outcomes = await gather(_create(caller, name, quota) for name in names)
     failures = {name: code for name, code in zip(names, outcomes, strict=True) if code is not None}
-    return _answer(caller, header.api_version, request, failures)
+    return await _answer(caller, header.api_version, request, failures)
 
 
 async def _create(caller: Caller, name: str, quota: MutationQuota) -> ErrorCode | None:
@@ -79,7 +80,7 @@ async def _create(caller: Caller, name: str, quota: MutationQuota) -> ErrorCode 
     return None
 
 
-def _answer(caller: Caller, version: int, request: MetadataRequest, failures: Failures) -> MetadataResponse:
+async def _answer(caller: Caller, version: int, request: MetadataRequest, failures: Failures) -> MetadataResponse:
     node = caller.listener.context.node
     image = node.image
     reachable = reachable_brokers(caller, image)
@@ -94,7 +95,7 @@ def _answer(caller: Caller, version: int, request: MetadataRequest, failures: Fa
         brokers=brokers,
         cluster_id=node.cluster_id,
         controller_id=controller_among(caller, reachable),
-        topics=descriptions.topics(version, request.topics, failures),
+        topics=await descriptions.topics(version, request.topics, failures),
         cluster_authorized_operations=(
             ALL_CLUSTER_OPERATIONS if request.include_cluster_authorized_operations else OPERATIONS_NOT_REQUESTED
         ),
@@ -124,35 +125,39 @@ class _TopicDescriptions:
     def __init__(
         self, node: KafkaNode, image: Image, reachable: Mapping[int, Endpoint], *, with_operations: bool
     ) -> None:
+        self._pace = Pace()
         self._node = node
         self._image = image
         self._reachable = reachable
         self._operations = ALL_TOPIC_OPERATIONS if with_operations else OPERATIONS_NOT_REQUESTED
 
-    def topics(
+    async def topics(
         self, version: int, requested: list[MetadataRequestTopic] | None, failures: Failures
     ) -> list[MetadataResponseTopic]:
         if requested is None or (version == 0 and not requested):
-            return [self._topic(topic) for topic in self._image.topics.values()]
-        return [self._requested_topic(version, topic, failures) for topic in self._without_duplicates(requested)]
+            return [await self._topic(topic) for topic in self._image.topics.values()]
+        return [await self._requested_topic(version, topic, failures) for topic in self._without_duplicates(requested)]
 
     @staticmethod
     def _without_duplicates(requested: Iterable[MetadataRequestTopic]) -> list[MetadataRequestTopic]:
         return list({(topic.name, topic.topic_id): topic for topic in requested}.values())
 
-    def _requested_topic(
+    async def _requested_topic(
         self, version: int, requested: MetadataRequestTopic, failures: Failures
     ) -> MetadataResponseTopic:
         image, name = self._image, requested.name
+        await self._pace.pause_if_due()
         if requested.topic_id != NO_UUID and version >= IDS_SINCE:
             found = image.topics.get(requested.topic_id)
-            return self._topic(found) if found else self._missing_topic(ErrorCode.UNKNOWN_TOPIC_ID, None, requested)
+            return (
+                await self._topic(found) if found else self._missing_topic(ErrorCode.UNKNOWN_TOPIC_ID, None, requested)
+            )
         if not name:
             return self._missing_topic(
                 ErrorCode.INVALID_REQUEST if name is None else ErrorCode.INVALID_TOPIC_EXCEPTION, "", requested
             )
         if (found := image.topic(name)) is not None:
-            return self._topic(found)
+            return await self._topic(found)
         try:
             check_name(name)
         except RefusedError as refused:
@@ -163,8 +168,10 @@ class _TopicDescriptions:
     def _missing_topic(code: ErrorCode, name: str | None, requested: MetadataRequestTopic) -> MetadataResponseTopic:
         return MetadataResponseTopic(code, name, requested.topic_id, is_internal=name in INTERNAL_TOPICS)
 
-    def _topic(self, topic: Topic) -> MetadataResponseTopic:
-        partitions = [self._partition(topic, index, state) for index, state in enumerate(topic.partitions)]
+    async def _topic(self, topic: Topic) -> MetadataResponseTopic:
+        partitions = await self._pace.collect(
+            self._partition(topic, index, state) for index, state in enumerate(topic.partitions)
+        )
         is_internal = topic.name in INTERNAL_TOPICS
         return MetadataResponseTopic(0, topic.name, topic.topic_id, is_internal, partitions, self._operations)
 

@@ -3,7 +3,7 @@
 Every listed API works, since clients infer features from the list. The served versions may start later than the listed
 ones (Produce: librdkafka compresses only if version 0 is listed, KAFKA-18659). Each API declares what its clients must
 be allowed to do (`rights`), and the state that it reads or changes if other requests of a connection use it too
-(`request_order`).
+(`request_order`). One whose requests have a list needs a rule in `list_rules.py`.
 """
 
 from collections.abc import Callable, Mapping
@@ -54,6 +54,8 @@ from api.kafka.groups import (
     offset_fetch,
     sync_group,
 )
+from api.kafka.list_rules import LIST_RULES
+from api.kafka.lists.list_rule import ListRule
 from api.kafka.login import sasl_authenticate, sasl_handshake
 from api.kafka.order import request_scope
 from api.kafka.order.request_scope import Scope
@@ -246,7 +248,11 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
 SERVED: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {
         key.value: ServedApi(
-            guarded(api.handle, api.needs, API[key].response), API[key].versions, api.access, api.scope
+            guarded(api.handle, api.needs, API[key].response),
+            API[key].versions,
+            api.access,
+            api.scope,
+            LIST_RULES.get(key, ListRule()),
         )
         for key, api in _APIS.items()
     }

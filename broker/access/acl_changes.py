@@ -8,17 +8,26 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
 
+from broker.steps import keep, sort
 from metadata.access.acl_filter import AclFilter
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl
 from metadata.answers import AdminAnswer
 from metadata.bounds import MAX_ACLS_PER_COMMAND, MAX_COMMAND_BYTES
 from metadata.requests import AdminRequest, AlterAclsRequest
+from wire.errors import ErrorCode, RefusedError
 
 Ask = Callable[[AdminRequest], Awaitable[AdminAnswer]]
 
+REPEATED_MATCHES_MAX: Final = 100_000
+"""The answer to a deletion names an ACL once for each filter that matches it."""
 _BYTES_MAX: Final = MAX_COMMAND_BYTES // 2
 _BYTES_BESIDES_NAMES: Final = 32
+
+
+async def select_acls(acl_filter: AclFilter, acls: AclSet) -> list[Acl]:
+    """The matching ACLs, in order."""
+    return await sort(await keep(acl_filter.matches, acl_filter.candidates(acls)))
 
 
 async def add_acls(ask: Ask, acls: Iterable[Acl]) -> None:
@@ -34,10 +43,14 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
     """
     await ask(AlterAclsRequest())
     acls = current()
-    found = list[list[Acl]]()
+    found, matches_left = list[list[Acl]](), len(acls) + REPEATED_MATCHES_MAX
     for one in filters:
-        found.append(one.select(acls))
-        await asyncio.sleep(0)  # each may look at all ACLs
+        found.append(await select_acls(one, acls))
+        matches_left -= len(found[-1])
+        if matches_left < 0:
+            message = "the filters match the same ACLs again and again: send filters that overlap less"
+            raise RefusedError(ErrorCode.INVALID_REQUEST, message)
+        await asyncio.sleep(0)
     for some in commands_of(dict.fromkeys(acl for matching in found for acl in matching)):
         await ask(AlterAclsRequest(removed=some))
     return found

@@ -62,11 +62,11 @@ class AclFilter(NamedTuple):
             matches_name=pattern_type == MATCH,
         )
 
-    def select(self, acls: Collection[Acl]) -> list[Acl]:
-        """The matching ACLs, in order; at once if only one can match."""
+    def candidates(self, acls: Collection[Acl]) -> Collection[Acl]:
+        """The ACLs that may match: all, unless the filter names one in full."""
         if (only := self._only_match()) is not None:
             return [only] if only in acls else []
-        return sorted(filter(self.matches, acls))
+        return acls
 
     def matches(self, acl: Acl) -> bool:
         pattern, entry = acl.pattern, acl.entry

@@ -28,14 +28,10 @@ class Limit(NamedTuple):
     client_id: str | None
 
 
-def in_order(quotas: ClientQuotas) -> list[QuotaEntity]:
-    """The entities for a list: users with their client ids, client ids, addresses; defaults first."""
-
-    def position(entity: QuotaEntity) -> tuple[bool, bool, tuple[tuple[bool, str], ...]]:
-        names = (entity.user, entity.client_id, entity.ip)
-        return entity.ip is not None, entity.user is None, tuple((name is not None, name or "") for name in names)
-
-    return sorted(quotas, key=position)
+def list_position(entity: QuotaEntity) -> tuple[bool, bool, tuple[tuple[bool, str], ...]]:
+    """The key to sort by: users with their client ids, client ids, addresses; defaults first."""
+    names = (entity.user, entity.client_id, entity.ip)
+    return entity.ip is not None, entity.user is None, tuple((name is not None, name or "") for name in names)
 
 
 class QuotaRules:

@@ -6,7 +6,8 @@ import pytest
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetch_sessions import EPOCH_MAX, STALE_AFTER_S, FetchMetadata, FetchSessions, has_changed, note_sent
-from broker.partition_fetches import FetchedPartition, FetchResult, FetchSet, Follower, ReadPosition
+from broker.fetch_values import FetchResult, Follower, ReadPosition
+from broker.partition_fetches import FetchedPartition, FetchSet
 from broker.replication.replica import Fetched
 from logstore.log_answers import LogSlice
 from wire.errors import ErrorCode, RefusedError

@@ -7,7 +7,8 @@ from uuid import UUID
 import pytest
 
 from broker.async_purgatory import AsyncPurgatory
-from broker.partition_fetches import FetchBounds, FetchResult, FetchSet, Follower, PartitionFetches, ReadPosition
+from broker.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
+from broker.partition_fetches import FetchSet, PartitionFetches
 from broker.replication.divergence import EpochEnd
 from broker.replication.replica import Fetched
 from logstore.log_answers import LogSlice

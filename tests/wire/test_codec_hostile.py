@@ -167,14 +167,14 @@ def test_a_count_that_the_bytes_cannot_hold_is_refused_before_anything_is_made()
 
 def test_more_elements_than_any_request_has_are_refused():
     data = varint(ELEMENTS_MAX + 2) + b"\x01" * (ELEMENTS_MAX + 1) + b"\x00\x00"
-    with pytest.raises(DecodeError, match="more than 250000 elements"):
+    with pytest.raises(DecodeError, match="too many elements"):
         decode(DescribeGroupsRequest, data, 5)
 
 
 def test_the_bound_on_elements_is_on_all_arrays_together():
     half = CreatePartitionsTopic("t", 1, [CreatePartitionsAssignment()] * (ELEMENTS_MAX // 2))
     data = b"".join(encode(CreatePartitionsRequest([half, half]), 2))
-    with pytest.raises(DecodeError, match="more than 250000 elements"):
+    with pytest.raises(DecodeError, match="too many elements"):
         decode(CreatePartitionsRequest, data, 2)
 
 

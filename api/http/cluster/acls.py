@@ -19,8 +19,9 @@ from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster
 from api.http.routing.resources import Links
-from broker.access.acl_changes import add_acls, remove_acls
+from broker.access.acl_changes import add_acls, remove_acls, select_acls
 from broker.access.identity import Identity
+from broker.steps import collect
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_filter import ANY, MATCH, AclFilter, acl_of_codes
 from metadata.access.acls import ANY_NAME, CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
@@ -115,13 +116,14 @@ class AclDecision(Answer):
     access_control: AccessControl
 
 
-async def list_acls(request: web.Request) -> web.Response:
+async def list_acls(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     acl_filter = _filter(query_of(request, AclQuery))
     links = Links(request)
-    data = [_resource(links, acl) for acl in acl_filter.select(context.node.image.access.acls)]
-    return json_reply(links.list_of(AclDataList, "/acls", data))
+    acls = await select_acls(acl_filter, context.node.image.access.acls)
+    data = (_resource(links, acl) for acl in acls)
+    return await links.reply(AclDataList, "/acls", data)
 
 
 async def post_acl(request: web.Request) -> web.Response:
@@ -137,11 +139,11 @@ async def post_acls(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
     wanted = await json_body_of(request, NewAcls)
-    await add_acls(context.admin, dict.fromkeys(_acl(one) for one in wanted.data))
+    await add_acls(context.admin, dict.fromkeys(await collect(map(_acl, wanted.data))))
     return web.Response(status=201)
 
 
-async def delete_acls(request: web.Request) -> web.Response:
+async def delete_acls(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     missing = {"resource_type", "pattern_type", "operation", "permission"} - set(request.query)
@@ -150,7 +152,7 @@ async def delete_acls(request: web.Request) -> web.Response:
     acl_filter = _filter(query_of(request, AclDeletionQuery))
     (removed,) = await remove_acls(context.admin, lambda: context.node.image.access.acls, [acl_filter])
     links = Links(request)
-    return json_reply(links.list_of(AclDataList, "/acls", [_resource(links, acl) for acl in removed]))
+    return await links.reply(AclDataList, "/acls", (_resource(links, acl) for acl in removed))
 
 
 async def check_right(request: web.Request) -> web.Response:

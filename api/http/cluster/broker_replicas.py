@@ -22,8 +22,9 @@ async def list_replicas(request: web.Request) -> web.Response:
     page = page_of(query_of(request, PageQuery))
     context = context_of(request)
     image = context.node.image
-    held = (one for one in partitions_of(image, page) if broker_id in one[0].partitions[one[1]].replicas)
-    found, after = take_page(held, page)
+    found, after = await take_page(
+        partitions_of(image, page), page, lambda topic, index: broker_id in topic.partitions[index].replicas
+    )
     states = await partition_states(
         context, found, StateQuery("/partitions", {**request.query, "broker_id": str(broker_id)}), may_forward=True
     )

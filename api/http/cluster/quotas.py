@@ -10,14 +10,15 @@ from msgspec import UNSET, Struct, UnsetType
 
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import bad_request
-from api.http.protocol.replies import json_reply, no_content
+from api.http.protocol.replies import no_content
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of
 from api.http.routing.paths import check_cluster
 from api.http.routing.resources import Links
+from broker.steps import sort
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity, QuotaKey
 from metadata.access.quota_changes import FIELDS, checked_changes, checked_entity
-from metadata.access.quota_rules import ANY, in_order
+from metadata.access.quota_rules import ANY, list_position
 from metadata.bounds import MAX_ACLS_PER_COMMAND
 from metadata.requests import AlterClientQuotasRequest
 
@@ -52,27 +53,29 @@ class QuotaDataList(Listing, tag="KraftQuotaList"):
     data: list[QuotaData]
 
 
-async def list_quotas(request: web.Request) -> web.Response:
+async def list_quotas(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     quotas = context.node.image.access.quotas
-    links = Links(request)
-    data = [
+    links, entities = Links(request), await sort(quotas, key=list_position)
+    data = (
         QuotaData(
             metadata=links.metadata("/quotas"),
             cluster_id=links.cluster_id,
             entity=_entity_data(entity),
             limits=dict(sorted(quotas[entity].items())),
         )
-        for entity in in_order(quotas)
-    ]
-    return json_reply(links.list_of(QuotaDataList, "/quotas", data))
+        for entity in entities
+    )
+    return await links.reply(QuotaDataList, "/quotas", data)
 
 
 async def alter_quotas(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
     wanted = await json_body_of(request, AlteredQuotas)
+    if (count := len(wanted.data)) > MAX_ACLS_PER_COMMAND:
+        raise bad_request(f"data has {count} entities, at most {MAX_ACLS_PER_COMMAND} are allowed: send fewer")
     changes: dict[QuotaEntity, QuotaChanges] = {}
     for one in wanted.data:
         entity = checked_entity(
@@ -81,8 +84,6 @@ async def alter_quotas(request: web.Request) -> web.Response:
         if entity in changes:
             raise bad_request(f"data has {msgspec.to_builtins(one.entity)} twice: name it once")
         changes[entity] = checked_changes(entity, one.limits)
-    if len(changes) > MAX_ACLS_PER_COMMAND:
-        raise bad_request(f"data has {len(changes)} entities, at most {MAX_ACLS_PER_COMMAND} are allowed: send fewer")
     if changes and not wanted.validate_only:
         await context.admin(AlterClientQuotasRequest(quotas=tuple(changes.items())))
     return no_content()

@@ -120,7 +120,7 @@ async def list_reassignments(request: web.Request) -> web.Response:
     topic = None if name == EVERY else await find_topic(context, request)
     page = page_of(query_of(request, PageQuery))
     everything = partitions_of(context.node.image, page, topic)
-    found, after = take_page((one for one in everything if one[0].partitions[one[1]].is_reassigning), page)
+    found, after = await take_page(everything, page, lambda one, index: one.partitions[index].is_reassigning)
     path = f"/topics/{name}/partitions/-/reassignment"
     state_query = StateQuery(path, dict(request.query))
     if is_forwarded(request):

@@ -48,12 +48,12 @@ class UserDataList(Listing, tag="KraftUserList"):
     data: list[UserData]
 
 
-async def list_users(request: web.Request) -> web.Response:
+async def list_users(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     links, users = Links(request), context.node.image.access.users
-    rows = [_user(links, name, users[name]) for name in sorted(users)]
-    return json_reply(links.list_of(UserDataList, "/users", rows))
+    rows = (_user(links, name, users[name]) for name in sorted(users))
+    return await links.reply(UserDataList, "/users", rows)
 
 
 async def post_user(request: web.Request) -> web.Response:

@@ -30,6 +30,7 @@ from broker.groups.classic.group import NO_GENERATION, NO_MEMBER
 from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.steps import gather
 from wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -376,7 +377,7 @@ class ConsumerInstance:
             return Bounds(int(found["earliest_offset"]), int(found["latest_offset"]))
 
         wanted = list(partitions)
-        return dict(zip(wanted, await asyncio.gather(*map(ask, wanted)), strict=True))
+        return dict(zip(wanted, await gather(map(ask, wanted)), strict=True))
 
     def reset_position(self, one: TopicPartition, error: ApiError) -> None:
         """Reset a position that is out of range, as `auto.offset.reset` says."""

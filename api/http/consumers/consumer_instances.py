@@ -4,6 +4,7 @@ Bodies are those of Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi
 offset N commits N+1, the next offset to read.
 """
 
+import asyncio
 from typing import Annotated, Any, Final
 from urllib.parse import quote
 
@@ -140,7 +141,7 @@ async def _subscribe(received: GroupRequest, instance: ConsumerInstance) -> web.
     for name in wanted.topics:
         check_name(name)
     image = received.context.node.image
-    existing = [topic for name in wanted.topics if (topic := image.topic(name)) is not None]
+    existing = [topic for name in dict.fromkeys(wanted.topics) if (topic := image.topic(name)) is not None]
     await instance.record_end_offsets(
         TopicPartition(topic.name, p) for topic in existing for p in range(len(topic.partitions))
     )
@@ -231,6 +232,7 @@ async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Res
             raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
         following = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
         offsets[_find_partition(received.context, one.topic, one.partition)] = following
+    await asyncio.sleep(0)  # the coordinator takes all offsets in one step
     await instance.commit(offsets)
     return no_content()
 

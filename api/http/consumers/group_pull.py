@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import ApiError, topic_not_found
 from api.http.reads.fetching import Batches, FetchQuery, fetch_batches
+from broker.steps import first_results
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -45,14 +46,15 @@ async def pull(
     if limits.timeout_ms <= 0 or any(isinstance(one, ApiError) or one.has_moved for one in found.values()):
         return found
     each = limits._replace(max_bytes=max(1, limits.max_bytes // len(positions)))
-    fetches = {asyncio.ensure_future(_fetch(context, one, positions[one], each)): one for one in positions}
-    over = asyncio.ensure_future(until.wait())
-    try:
-        await asyncio.wait({over, *fetches}, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in (over, *fetches):
-            task.cancel()
-    return found | {one: task.result() for task, one in fetches.items() if task.done() and not task.cancelled()}
+    waiting = list(positions.items())
+    _, *results = await first_results(
+        itertools.chain([_no_records_until(until)], (_fetch(context, one, offset, each) for one, offset in waiting))
+    )
+    return found | {one: result for (one, _), result in zip(waiting, results, strict=True) if result is not None}
+
+
+async def _no_records_until(event: asyncio.Event) -> None:
+    await event.wait()
 
 
 async def _pull_available(

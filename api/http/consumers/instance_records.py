@@ -28,6 +28,7 @@ from api.http.protocol.replies import body_reply
 from api.http.reads.fetch import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
 from api.http.reads.fetched_records import (
     FORMATS,
+    Allowance,
     FormatName,
     RecordRuns,
     convert_records,
@@ -185,7 +186,7 @@ def _convert(
 ) -> PollResult:
     """Convert the pulled records, and sort out the blocked partitions."""
     found = PollResult([], {})
-    left = shape.max_records
+    left, allowance = shape.max_records, Allowance()
     for one, batches in pulled.items():
         if instance.positions.get(one) != positions[one] or left == 0:
             continue  # sought or revoked meanwhile
@@ -196,7 +197,7 @@ def _convert(
                 found.blocked[one] = batches
             continue
         try:
-            taken, next_offset = records_in(batches, max_records=left)
+            taken, next_offset = records_in(batches, max_records=left, allowance=allowance)
             records, next_offset = convert_records(taken, next_offset, one, _converter(shape, one))
         except ApiError as error:
             found.blocked[one] = error

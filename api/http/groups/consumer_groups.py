@@ -78,10 +78,10 @@ async def list_consumers(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _consumers)
 
 
-async def _consumers(received: GroupRequest) -> web.Response:
+async def _consumers(received: GroupRequest) -> web.StreamResponse:
     links, group = Links(received.request), find_group(received)
-    data = [consumer_resource(links, group.group_id, member) for member in group.members]
-    return json_reply(links.list_of(ConsumerDataList, f"{group_path(group.group_id)}/consumers", data))
+    data = (consumer_resource(links, group.group_id, member) for member in list(group.members))
+    return await links.reply(ConsumerDataList, f"{group_path(group.group_id)}/consumers", data)
 
 
 async def get_consumer(request: web.Request) -> web.StreamResponse:
@@ -97,12 +97,12 @@ async def list_assignments(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _assignments)
 
 
-async def _assignments(received: GroupRequest) -> web.Response:
+async def _assignments(received: GroupRequest) -> web.StreamResponse:
     links, group = Links(received.request), find_group(received)
     member = _find_member(received, group)
-    data = [_assignment(links, group, member, one) for one in sorted(assigned_to(group, member))]
+    data = (_assignment(links, group, member, one) for one in sorted(assigned_to(group, member)))
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
-    return json_reply(links.list_of(ConsumerAssignmentDataList, path, data))
+    return await links.reply(ConsumerAssignmentDataList, path, data)
 
 
 async def get_assignment(request: web.Request) -> web.StreamResponse:

@@ -6,7 +6,7 @@ does not answer. Covers partitions with a committed offset and those that a memb
 
 from __future__ import annotations
 
-import asyncio
+from itertools import starmap
 from typing import TYPE_CHECKING, NamedTuple
 
 from api.http.access.rights import client_rights
@@ -20,6 +20,7 @@ from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.offsets import TopicPartition
+from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
@@ -91,19 +92,25 @@ class Lag(NamedTuple):
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
-    readers = {partition: member for member in group.members for partition in assigned_to(group, member)}
+    readers: dict[TopicPartition, Member] = {}
+    pace = Pace()
+    for member in list(group.members):
+        readers.update(dict.fromkeys(assigned_to(group, member), member))
+        await pace.pause_if_due()
     committed = dict(group.offsets)
     image, rights = context.node.image, client_rights()
-    partitions = sorted(
-        one
-        for one in ({*committed, *readers} if only is None else {only} & {*committed, *readers})
-        if (topic := image.topic(one.topic)) is not None
-        and 0 <= one.partition < len(topic.partitions)
-        and rights.may_see(ResourceType.TOPIC, one.topic)
-    )
+
+    def is_listed(one: TopicPartition) -> bool:
+        topic = image.topic(one.topic)
+        exists = topic is not None and 0 <= one.partition < len(topic.partitions)
+        return exists and rights.may_see(ResourceType.TOPIC, one.topic)
+
+    known = {*committed, *readers}
+    partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
     states = await states_of(context, partitions)
     found = []
     for one in partitions:
+        await pace.pause_if_due()
         state = states.get((one.topic, one.partition))
         start, end = (None, None) if state is None else (state.log_start_offset, state.high_watermark)
         found.append(Lag(one, readers.get(one), committed.get(one), start, end))
@@ -116,14 +123,16 @@ async def states_of(context: Context, partitions: Iterable[TopicPartition], *, a
     by_topic: dict[str, list[int]] = {}
     for name, partition in partitions:
         by_topic.setdefault(name, []).append(partition)
-    asking = []
-    for name, indexes in by_topic.items():
-        if (topic := image.topic(name)) is not None:
-            state_query = StateQuery(f"/topics/{name}/partitions", topic_id=topic.topic_id, as_node=as_node)
-            existing = [(topic, index) for index in indexes if 0 <= index < len(topic.partitions)]
-            asking.append(partition_states(context, existing, state_query, may_forward=True))
+
+    async def ask(name: str, indexes: list[int]) -> States:
+        if (topic := image.topic(name)) is None:
+            return {}
+        state_query = StateQuery(f"/topics/{name}/partitions", topic_id=topic.topic_id, as_node=as_node)
+        existing = [(topic, index) for index in indexes if 0 <= index < len(topic.partitions)]
+        return await partition_states(context, existing, state_query, may_forward=True)
+
     states: States = {}
-    for found in await asyncio.gather(*asking):
+    for found in await gather(starmap(ask, by_topic.items())):
         states |= found
     return states
 
@@ -152,10 +161,10 @@ async def list_lags(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _lags)
 
 
-async def _lags(received: GroupRequest) -> web.Response:
+async def _lags(received: GroupRequest) -> web.StreamResponse:
     links, group = Links(received.request), find_group(received)
-    data = [_resource(links, group.group_id, one) for one in await lags_of(received.context, group)]
-    return json_reply(links.list_of(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data))
+    data = (_resource(links, group.group_id, one) for one in await lags_of(received.context, group))
+    return await links.reply(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data)
 
 
 async def get_lag(request: web.Request) -> web.StreamResponse:

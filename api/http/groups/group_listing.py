@@ -1,4 +1,4 @@
-"""`GET C/consumer-groups`: the groups of all coordinators, by name.
+"""`GET C/consumer-groups`: the groups of all coordinators, by name; in pages if the client asks for them.
 
 Every coordinator lists its own groups, and the node that got the request merges the lists. Refuses (503) to return an
 incomplete list: while a partition of the offsets topic has no leader, or a coordinator loads its log or does not
@@ -8,7 +8,8 @@ answer.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from operator import attrgetter
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from msgspec import Struct
@@ -17,16 +18,19 @@ from api.http.access.rights import client_rights
 from api.http.groups.group_resources import ConsumerGroupDataList, GroupFacts, facts_of, group_resource
 from api.http.protocol.errors import RETRIABLE, ApiError, StaleRouteError
 from api.http.protocol.group_errors import coordinator_unavailable
+from api.http.protocol.long_lists import list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
-from api.http.routing.resources import Links
+from api.http.routing.resources import Links, next_path
 from broker.groups.classic.group_state import GroupState
 from broker.groups.host import OFFSETS_TOPIC
+from broker.steps import collect, keep, sort
 from metadata.access.acls import ResourceType
+from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.integers import MAX_INT32
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -39,6 +43,10 @@ if TYPE_CHECKING:
 class GroupQuery(Query):
     state: str | None = None
     """Only groups in this state, such as `stable` or `PREPARING_REBALANCE`."""
+    limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_INT32)] | None = None
+    """Answer in pages of so many groups; `metadata.next` is the address of the next one. Without it: all groups."""
+    after: str | None = None
+    """The name of the last group of the previous page."""
 
 
 class _Answer(Struct):
@@ -49,21 +57,29 @@ PATH: Final = "/consumer-groups"
 _decoder: Final = msgspec.json.Decoder(_Answer)
 
 
-async def list_groups(request: web.Request) -> web.Response:
+async def list_groups(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
-    state = query_of(request, GroupQuery).state
-    wanted = None if state is None else _state(state)
+    query = query_of(request, GroupQuery)
     if is_forwarded(request):
-        return json_reply({"data": _local_groups(context)})
-    found = await _list_with_retries(context)
+        return await list_reply(request, {"data": []}, await _local_groups(context, query))
+    page = await _select(await _list_with_retries(context, query), query)
+    following = None
+    if query.limit is not None and len(page) > query.limit:
+        page.pop()
+        following = next_path(PATH, request, page[-1].consumer_group_id)
     links = Links(request)
-    data = [
-        group_resource(links, facts)
-        for facts in sorted(found, key=lambda facts: facts.consumer_group_id)
-        if wanted is None or facts.state == wanted
-    ]
-    return json_reply(links.list_of(ConsumerGroupDataList, PATH, data))
+    data = (group_resource(links, facts) for facts in page)
+    return await links.reply(ConsumerGroupDataList, PATH, data, following=following)
+
+
+async def _select(groups: list[GroupFacts], query: GroupQuery) -> list[GroupFacts]:
+    """Return the groups that the query asks for, by name, and one more if there is a next page."""
+    state, after = None if query.state is None else _state(query.state), query.after
+    wanted = await keep(
+        lambda one: (state is None or one.state == state) and (after is None or one.consumer_group_id > after), groups
+    )
+    return (await sort(wanted, key=attrgetter("consumer_group_id")))[: query.limit and query.limit + 1]
 
 
 def _state(text: str) -> str:
@@ -75,13 +91,13 @@ def _state(text: str) -> str:
     raise ApiError(400, 40002, f"state must be one of {known}, not {text[:SHOWN_MAX]!r}")
 
 
-async def _list_with_retries(context: Context) -> list[GroupFacts]:
+async def _list_with_retries(context: Context, query: GroupQuery) -> list[GroupFacts]:
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
     pause_s = WAIT_FIRST_S
     while True:
         try:
-            return await _list_all(context)
+            return await _list_all(context, query)
         except StaleRouteError:
             if context.is_draining or loop.time() + pause_s > give_up_s:
                 raise
@@ -89,11 +105,11 @@ async def _list_with_retries(context: Context) -> list[GroupFacts]:
         pause_s = min(2 * pause_s, WAIT_MAX_S)
 
 
-async def _list_all(context: Context) -> list[GroupFacts]:
+async def _list_all(context: Context, query: GroupQuery) -> list[GroupFacts]:
     coordinators = _coordinators(context)
     here = coordinators.pop(context.node.broker_id, None)
-    found = _local_groups(context) if here else []
-    for others in await asyncio.gather(*(_remote_groups(context, broker) for broker in coordinators.values())):
+    found = await _local_groups(context, query) if here else []
+    for others in await asyncio.gather(*(_remote_groups(context, broker, query) for broker in coordinators.values())):
         found += others
     return found
 
@@ -115,22 +131,24 @@ def _coordinators(context: Context) -> dict[int, Broker]:
     return found
 
 
-def _local_groups(context: Context) -> list[GroupFacts]:
+async def _local_groups(context: Context, query: GroupQuery) -> list[GroupFacts]:
     try:
         shards = context.node.groups.shards()
     except RefusedError as refused:
         raise coordinator_unavailable(refused.message) from None
     broker_id, rights = context.node.broker_id, client_rights()
-    return [
-        facts_of(group, broker_id)
-        for shard in shards
-        for group in shard.core.groups.values()
-        if group.state is not GroupState.DEAD and rights.may_see(ResourceType.GROUP, group.group_id)
-    ]
+    groups = await keep(
+        lambda group: group.state is not GroupState.DEAD and rights.may_see(ResourceType.GROUP, group.group_id),
+        [group for shard in shards for group in shard.core.groups.values()],
+    )
+    return await _select(await collect(facts_of(group, broker_id) for group in groups), query)
 
 
-async def _remote_groups(context: Context, broker: Broker) -> list[GroupFacts]:
-    answer = await context.forwarder.get(broker, PATH, timeout_s=context.settings.fetch_timeout_s)
+async def _remote_groups(context: Context, broker: Broker, query: GroupQuery) -> list[GroupFacts]:
+    selection = {name: str(value) for name, value in msgspec.structs.asdict(query).items() if value is not None}
+    if context.node.image.cluster_metadata_version < OPERATIONS_METADATA_VERSION:
+        selection = {}  # a node of an older release refuses it
+    answer = await context.forwarder.get(broker, PATH, query=selection, timeout_s=context.settings.fetch_timeout_s)
     try:
         return _decoder.decode(answer.body).data
     except msgspec.DecodeError:

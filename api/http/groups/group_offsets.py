@@ -8,6 +8,7 @@ replicas have it (acks=all); a reset never sets an offset outside of the log.
 import asyncio
 import datetime as dt
 from collections.abc import Iterable, Mapping
+from itertools import starmap
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 from aiohttp import web
@@ -20,7 +21,7 @@ from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import bad_request, topic_not_found
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
 from api.http.protocol.group_errors import coordinator_error, group_not_empty
-from api.http.protocol.replies import json_reply
+from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declared_input import parse_json_body
@@ -31,6 +32,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.classic.fencing import commit_error
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.steps import Pace, gather, sort
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -126,9 +128,10 @@ async def list_offsets(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _list)
 
 
-async def _list(received: GroupRequest) -> web.Response:
+async def _list(received: GroupRequest) -> web.StreamResponse:
     group, rights, links = find_group(received), client_rights(), Links(received.request)
-    data = [
+    offsets = await sort(list(group.offsets))
+    data = (
         _resource(
             CommittedOffsetData,
             links,
@@ -139,21 +142,23 @@ async def _list(received: GroupRequest) -> web.Response:
             leader_epoch=committed.leader_epoch if committed.leader_epoch >= 0 else None,
             commit_timestamp=committed.commit_timestamp_ms,
         )
-        for one, committed in sorted(group.offsets)
+        for one, committed in offsets
         if rights.may_see(ResourceType.TOPIC, one.topic)
-    ]
-    return json_reply(links.list_of(CommittedOffsetDataList, _path(group.group_id), data))
+    )
+    return await links.reply(CommittedOffsetDataList, _path(group.group_id), data)
 
 
 async def post_commit(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _commit, makes_topic=True)
 
 
-async def _commit(received: GroupRequest) -> web.Response:
+async def _commit(received: GroupRequest) -> web.StreamResponse:
     wanted = (await parse_json_body(received.request, GroupOffsetCommit, received.body)).offsets
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     offsets: dict[TopicPartition, CommittedOffset] = {}
+    pace = Pace()
     for one in wanted:
+        await pace.pause_if_due()
         topic = topic_by_name(received.context, one.topic_name)
         partition = TopicPartition(topic.name, check_partition(topic, one.partition_id))
         if partition in offsets:
@@ -162,11 +167,12 @@ async def _commit(received: GroupRequest) -> web.Response:
             raise bad_request(f"metadata of {topic.name}-{one.partition_id} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(one.offset, one.leader_epoch, one.metadata)
     await commit(received, offsets)
-    return _offsets_reply(received, {one: committed.offset for one, committed in offsets.items()})
+    return await _offsets_reply(received, {one: committed.offset for one, committed in offsets.items()})
 
 
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
     """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
+    await asyncio.sleep(0)  # the coordinator takes all offsets in one step
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
     answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get())
     codes = await answer if isinstance(answer, asyncio.Future) else answer
@@ -195,7 +201,7 @@ async def post_delete(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _delete)
 
 
-async def _delete(received: GroupRequest) -> web.Response:
+async def _delete(received: GroupRequest) -> web.StreamResponse:
     wanted = (await parse_json_body(received.request, GroupOffsetDeletion, received.body)).partitions
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
@@ -208,14 +214,14 @@ async def _delete(received: GroupRequest) -> web.Response:
         raise group_not_empty(received.group_id, members_count)
     if refused is not ErrorCode.NONE:
         raise coordinator_error(refused, received.group_id, members_count=members_count)
-    return _offsets_reply(received, dict.fromkeys(partitions))
+    return await _offsets_reply(received, dict.fromkeys(partitions))
 
 
 async def post_reset(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _reset, makes_topic=True)
 
 
-async def _reset(received: GroupRequest) -> web.Response:
+async def _reset(received: GroupRequest) -> web.StreamResponse:
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
     targets = _targets(received, wanted)
@@ -227,16 +233,16 @@ async def _reset(received: GroupRequest) -> web.Response:
     offsets = {one: CommittedOffset(offset) for one, offset in moves.items()}
     if offsets and not wanted.dry_run:
         await commit(received, offsets)
-    links, data = Links(received.request), []
-    for one, new in moves.items():
+    links = Links(received.request)
+
+    def resource(one: TopicPartition, new: int) -> ResetOffsetData:
         old = committed[one].offset if one in committed else None
         now = old if wanted.dry_run else new
-        data.append(
-            _resource(ResetOffsetData, links, received.group_id, one, offset=now, old_offset=old, new_offset=new)
-        )
-    answer = links.list_of(ResetOffsetDataList, _path(received.group_id), data)
+        return _resource(ResetOffsetData, links, received.group_id, one, offset=now, old_offset=old, new_offset=new)
+
+    answer = links.list_of(ResetOffsetDataList, _path(received.group_id), ())
     answer.dry_run = wanted.dry_run
-    return json_reply(answer)
+    return await list_reply(received.request, answer, starmap(resource, moves.items()))
 
 
 def _check_one_way(wanted: GroupOffsetReset) -> None:
@@ -264,15 +270,20 @@ def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPart
             for one in wanted.partitions
         ]
     elif wanted.topics is not None:
-        topics = [topic_by_name(context, name) for name in wanted.topics]
+        topics = [topic_by_name(context, name) for name in dict.fromkeys(wanted.topics)]
+        _check_reset_count(sum(len(topic.partitions) for topic in topics))
         found = [TopicPartition(topic.name, index) for topic in topics for index in range(len(topic.partitions))]
     else:
         image = context.node.image
         found = [one for one, _ in find_group(received).offsets if image.topic(one.topic) is not None]
         client_rights().check(ResourceType.TOPIC, [one.topic for one in found], are_named=False)
-    if len(found) > OFFSETS_MAX:
-        raise bad_request(f"these are {len(found)} partitions: reset at most {OFFSETS_MAX} at once")
+    _check_reset_count(len(found))
     return sorted(set(found))
+
+
+def _check_reset_count(count: int) -> None:
+    if count > OFFSETS_MAX:
+        raise bad_request(f"these are {count} partitions: reset at most {OFFSETS_MAX} at once")
 
 
 async def _moves(
@@ -302,7 +313,7 @@ async def _moves(
         return int(max(earliest, min(latest, place)))
 
     moving = [one for one in targets if wanted.shift is None or one in committed]
-    return dict(zip(moving, await asyncio.gather(*map(move, moving)), strict=True))
+    return dict(zip(moving, await gather(map(move, moving)), strict=True))
 
 
 def _path(group_id: str) -> str:
@@ -320,7 +331,7 @@ def _resource(kind: type[D], links: Links, group_id: str, one: TopicPartition, *
     )
 
 
-def _offsets_reply(received: GroupRequest, offsets: Mapping[TopicPartition, int | None]) -> web.Response:
+async def _offsets_reply(received: GroupRequest, offsets: Mapping[TopicPartition, int | None]) -> web.StreamResponse:
     links, group_id = Links(received.request), received.group_id
-    data = [_resource(ConsumerGroupOffsetData, links, group_id, one, offset=offset) for one, offset in offsets.items()]
-    return json_reply(links.list_of(ConsumerGroupOffsetDataList, _path(group_id), data))
+    data = (_resource(ConsumerGroupOffsetData, links, group_id, one, offset=offset) for one, offset in offsets.items())
+    return await links.reply(ConsumerGroupOffsetDataList, _path(group_id), data)

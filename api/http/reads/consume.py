@@ -24,6 +24,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.replies import body_reply
 from api.http.reads.fetch import PollTimeoutField
 from api.http.reads.fetched_records import (
+    Allowance,
     FetchedRecord,
     Form,
     convert_records,
@@ -36,6 +37,7 @@ from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.paths import check_partition, find_partition, find_topic
+from broker.steps import first_results
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
@@ -123,7 +125,7 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> di
     """Convert up to `max_records` records; where some are cut off, `next_offset` points to the first of them."""
     listed: dict[int, ConsumedPartition] = {}
     errors: list[ApiError] = []
-    left = max_records
+    left, allowance = max_records, Allowance()
     for partition, batches in found.items():
         if isinstance(batches, ApiError):
             errors.append(batches)
@@ -133,7 +135,7 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> di
         following = batches.start_offset
         try:
             if left:
-                runs, following = records_in(batches, max_records=left)
+                runs, following = records_in(batches, max_records=left, allowance=allowance)
                 convert = partial(records_v3, partition=partition, form=form)
                 records, following = convert_records(runs, following, (name, partition), convert)
         except ApiError as error:
@@ -207,25 +209,21 @@ async def _fetch_all(
         left_bytes -= sum(len(outcome.data) for outcome in batches if isinstance(outcome, Batches))
     if timeout_ms == 0 or not all(isinstance(b, Batches) and not b.data for b in found.values()):
         return found
-    waiting = {
-        asyncio.ensure_future(
-            fetch(p, positions[p]._replace(offset=batches.next_offset, timestamp_ms=None, timeout_ms=timeout_ms))
-        ): p
-        for p, batches in found.items()
-        if isinstance(batches, Batches)
-    }
-    try:
-        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in waiting:
-            if not task.done():
-                task.cancel()
-    found.update({p: task.result() for task, p in waiting.items() if task.done() and not task.cancelled()})
+    # Each has its timeout from its own start, so that thousands do not end in the same turn of the loop.
+    left_ms = max(
+        0, int((answer_by_s - context.settings.fetch_timeout_s - asyncio.get_running_loop().time()) * 1000) + 1
+    )
+    ends = {partition: batches.next_offset for partition, batches in found.items() if isinstance(batches, Batches)}
+    results = await first_results(
+        _fetch(context, topic, None, p, positions[p]._replace(offset=end, timestamp_ms=None, timeout_ms=left_ms))
+        for p, end in ends.items()
+    )
+    found.update((partition, result) for partition, result in zip(ends, results, strict=True) if result is not None)
     return found
 
 
 async def _fetch(
-    context: Context, topic: Topic, answer_by_s: float, partition: int, wanted: FetchQuery
+    context: Context, topic: Topic, answer_by_s: float | None, partition: int, wanted: FetchQuery
 ) -> Batches | ApiError:
     try:
         return await fetch_batches(context, topic, partition, wanted, may_forward=True, answer_by_s=answer_by_s)

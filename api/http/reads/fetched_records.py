@@ -9,6 +9,7 @@ ends the answer before it.
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
@@ -21,6 +22,12 @@ from wire.errors import RefusedError
 from wire.record_batch import Record, RecordBatch, iterate_batches
 
 TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
+ANSWER_WEIGHT_MAX: Final = 20_000
+"""What is converted for one answer, within a few hundredths of a second."""
+VALUE_BYTES_A_WEIGHT: Final = 512
+BATCH_WEIGHT: Final = 4
+_HEADERS: Final = attrgetter("headers")
+_VALUE: Final = attrgetter("value")
 CREATE_TIME: Final = "CREATE_TIME"
 LOG_APPEND_TIME: Final = "LOG_APPEND_TIME"
 
@@ -201,32 +208,51 @@ FormatName: TypeAlias = Literal["auto", "string", "json", "binary"]
 FORMATS: Final[dict[str, Form]] = {"auto": as_auto, "string": as_string, "json": as_json, "binary": as_binary}
 
 
-def records_in(batches: Batches, *, max_records: int) -> tuple[RecordRuns, int]:
-    """Return up to `max_records` records from `start_offset` on, and the offset from which to continue."""
+class Allowance:
+    """How much more one answer may have. A record counts 1, and so do each header and each 512 bytes of a value."""
+
+    __slots__ = ("left",)
+
+    def __init__(self) -> None:
+        self.left = ANSWER_WEIGHT_MAX
+
+    def take(self, records: list[Record]) -> None:
+        self.left -= len(records) + sum(map(len, map(_HEADERS, records)))
+        self.left -= sum(map(len, filter(None, map(_VALUE, records)))) // VALUE_BYTES_A_WEIGHT
+
+
+def records_in(batches: Batches, *, max_records: int, allowance: Allowance | None = None) -> tuple[RecordRuns, int]:
+    """Return up to `max_records` records from `start_offset` on, and the offset from which to continue.
+
+    Returns fewer once the allowance is used up, which the partitions of one answer share.
+    """
     runs: RecordRuns = []
-    left = max_records
+    left, allowance = max_records, allowance or Allowance()
     start = batches.start_offset
     for batch in iterate_batches(batches.data):
         if batch.last_offset < start:
             continue
-        if left == 0:  # not earlier: the reader gets past the markers after its last record
-            return runs, batch.base_offset
+        following = max(batch.base_offset, start)
+        if left == 0 or allowance.left <= 0:  # not earlier: the reader gets past the markers after its last record
+            return runs, following
         try:
-            records = batch.records()
+            for run in batch.record_runs(start):
+                records = [record for record in run if record.offset >= start] if batch.base_offset < start else run
+                if not records:
+                    continue
+                if left == 0 or allowance.left <= 0:
+                    return runs, following
+                taken = records[:left]
+                runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, taken))
+                left, following = left - len(taken), taken[-1].offset + 1
+                allowance.take(taken)
+                if len(taken) < len(records):
+                    return runs, following
         except RefusedError as refused:
             if runs:  # the next fetch starts at the damage and reports it
-                return runs, batch.base_offset
+                return runs, following
             raise _unreadable_batch_error(batch, refused) from None
-        if batch.base_offset < start:
-            records = [record for record in records if record.offset >= start]
-        cut_short = len(records) > left
-        if cut_short:
-            records = records[:left]
-        if records:
-            runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, records))
-        left -= len(records)
-        if cut_short:
-            return runs, records[-1].offset + 1
+        allowance.left -= BATCH_WEIGHT
     return runs, batches.next_offset
 
 

@@ -33,7 +33,7 @@ def _groups() -> list[Route]:
             group_listing.list_groups,
             needs=SEE_GROUPS,
             name="listKafkaConsumerGroups",
-            summary="List the consumer groups.",
+            summary="List the consumer groups, with `limit` in pages.",
             query=group_listing.GroupQuery,
             answers={200: group_resources.ConsumerGroupDataList},
             errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},

@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from api.http.protocol.answers import Listing, ListMetadata, Relationship, ResourceMetadata
+from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import context_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from aiohttp import web
 
@@ -19,10 +20,11 @@ L = TypeVar("L", bound=Listing)
 class Links:
     """Builds the links of one answer from the host and scheme of the request."""
 
-    __slots__ = ("_base", "cluster_id", "clusters_url")
+    __slots__ = ("_base", "_request", "cluster_id", "clusters_url")
 
     def __init__(self, request: web.Request) -> None:
         context = context_of(request)
+        self._request = request
         self.cluster_id = context.node.cluster_id
         self.clusters_url = f"{request.scheme}://{request.host}/v3/clusters"
         self._base = f"{self.clusters_url}/{self.cluster_id}"
@@ -45,6 +47,12 @@ class Links:
         """Build a list, or one page of it; `following` is the path of the next page."""
         metadata = ListMetadata(self=self._base + path, next=None if following is None else self._base + following)
         return kind(metadata=metadata, data=list(data))
+
+    async def reply(
+        self, kind: type[Listing], path: str, data: Iterable[Any], *, following: str | None = None
+    ) -> web.StreamResponse:
+        """Answer with a list that grows with the cluster; `data` is a generator, as `list_reply` takes it."""
+        return await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
 
 
 def next_path(path: str, request: web.Request, after: str) -> str:

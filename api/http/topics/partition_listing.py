@@ -13,7 +13,6 @@ from msgspec import Meta
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import bad_request, topic_not_found
 from api.http.protocol.query import SHOWN_MAX, Query, parse_integer
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
@@ -21,6 +20,7 @@ from api.http.routing.resources import Links, next_path
 from api.http.topics.partition_resources import Condition, PartitionDataList, condition_of
 from api.http.topics.partition_states import StateQuery, partition_states, states_reply
 from api.http.topics.partitions import partition_body
+from broker.steps import Pace
 from metadata.access.acls import ResourceType
 from metadata.image import Image, Topic
 from metadata.integers import MAX_INT32
@@ -91,10 +91,16 @@ def partitions_of(image: Image, page: Page, topic: Topic | None = None) -> Itera
         yield from ((found, index) for index in range(max(first, 0), len(found.partitions)))
 
 
-def take_page(partitions: Iterator[tuple[Topic, int]], page: Page) -> tuple[TopicPartitions, str | None]:
-    """Return one page, and `after` of the next one; None if this is the last."""
+async def take_page(
+    partitions: Iterator[tuple[Topic, int]], page: Page, matches: Callable[[Topic, int], bool]
+) -> tuple[TopicPartitions, str | None]:
+    """Return one page of those that match, and `after` of the next one; None if this is the last."""
     found: TopicPartitions = []
+    pace = Pace()
     for one in partitions:
+        await pace.pause_if_due()
+        if not matches(*one):
+            continue
         if len(found) == page.limit:
             topic, index = found[-1]
             return found, f"{topic.name}/{index}"
@@ -102,7 +108,7 @@ def take_page(partitions: Iterator[tuple[Topic, int]], page: Page) -> tuple[Topi
     return found, None
 
 
-async def list_partitions(request: web.Request) -> web.Response:
+async def list_partitions(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     query = query_of(request, PartitionQuery)
@@ -115,15 +121,15 @@ async def list_partitions(request: web.Request) -> web.Response:
         topic = image.topic(query.topic)
         if topic is None:
             raise topic_not_found(query.topic[:SHOWN_MAX])
-    found, after = take_page((one for one in partitions_of(image, page, topic) if matches(*one)), page)
+    found, after = await take_page(partitions_of(image, page, topic), page, matches)
     state_query = StateQuery("/partitions", dict(request.query))
     states = await partition_states(context, found, state_query, may_forward=not is_forwarded(request))
     if is_forwarded(request):
         return states_reply(states)
     links = Links(request)
-    data = [partition_body(context, links, topic, index, states) for topic, index in found]
+    data = (partition_body(context, links, topic, index, states) for topic, index in found)
     following = None if after is None else next_path("/partitions", request, after)
-    return json_reply(links.list_of(PartitionDataList, "/partitions", data, following=following))
+    return await links.reply(PartitionDataList, "/partitions", data, following=following)
 
 
 def _filter(context: Context, query: PartitionQuery) -> Callable[[Topic, int], bool]:

@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import starmap
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -20,6 +21,7 @@ from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
 from broker.replication.own_syncs import own_syncs
 from broker.replication.replica import Replica
+from broker.steps import Pace
 from metadata.image import Broker, Topic
 from wire.errors import RefusedError
 
@@ -87,7 +89,9 @@ async def partition_states(
     image, node = context.node.image, context.node
     elsewhere: dict[int, Broker] = {}
     here: list[tuple[Topic, int, Replica]] = []
+    pace = Pace()
     for topic, partition in partitions:
+        await pace.pause_if_due()
         leader = image.leader_of(topic, partition)
         if leader is None:
             continue
@@ -98,7 +102,7 @@ async def partition_states(
                 here.append((topic, partition, node.replica(topic.topic_id, partition)))
     await own_syncs([replica for _, _, replica in here], node.purgatory, timeout_s=SYNC_TIMEOUT_S)
     states: States = {
-        (topic.name, partition): _local_state(topic, partition, replica) for topic, partition, replica in here
+        (one.topic_name, one.partition_id): one for one in await pace.collect(starmap(_local_state, here))
     }
     if elsewhere and may_forward:
         for found in await asyncio.gather(

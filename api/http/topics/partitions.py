@@ -57,7 +57,7 @@ class PartitionWithOffsetsData(Resource, tag="KafkaPartitionWithOffsets"):
     """With `timestamp`: that of the record at `offset`; null if there is none."""
 
 
-async def list_partitions(request: web.Request) -> web.Response:
+async def list_partitions(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     topic = await find_topic(context, request)
     path = f"/topics/{topic.name}/partitions"
@@ -68,8 +68,8 @@ async def list_partitions(request: web.Request) -> web.Response:
     if is_forwarded(request):
         return states_reply(states)
     links = Links(request)
-    data = [partition_body(context, links, topic, index, states) for _, index in partitions]
-    return json_reply(links.list_of(PartitionDataList, path, data))
+    data = (partition_body(context, links, topic, index, states) for _, index in partitions)
+    return await links.reply(PartitionDataList, path, data)
 
 
 async def get_partition(request: web.Request) -> web.Response:

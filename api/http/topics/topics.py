@@ -16,6 +16,7 @@ from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster, find_topic
 from api.http.routing.resources import Links
+from broker.steps import keep
 from metadata.access.acls import ResourceType
 from metadata.answers import TopicCreated
 from metadata.bounds import MAX_CONFIGS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICAS
@@ -115,16 +116,16 @@ def _topic_body(links: Links, topic: Topic, *, with_operations: bool = False) ->
     return resource
 
 
-async def list_topics(request: web.Request) -> web.Response:
+async def list_topics(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     with_operations = query_of(request, TopicQuery).include_authorized_operations
     links = Links(request)
     rights = client_rights()
-    topics = [one for one in context.node.image.topics.values() if rights.may_see(ResourceType.TOPIC, one.name)]
+    topics = await keep(lambda one: rights.may_see(ResourceType.TOPIC, one.name), context.node.image.topics.values())
     topics.sort(key=lambda topic: topic.name)
-    data = [_topic_body(links, topic, with_operations=with_operations) for topic in topics]
-    return json_reply(links.list_of(TopicDataList, "/topics", data))
+    data = (_topic_body(links, topic, with_operations=with_operations) for topic in topics)
+    return await links.reply(TopicDataList, "/topics", data)
 
 
 async def get_topic(request: web.Request) -> web.Response:

@@ -65,6 +65,7 @@ class AdminCall:
         async def work() -> None:
             for index, item in waiting:
                 results[index] = await attempt(do(item))
+                await asyncio.sleep(0)  # a refusal may come without a wait
 
         await asyncio.gather(*(work() for _ in range(min(AT_ONCE, len(parts)))))
         return [results[index] for index in range(len(parts))]

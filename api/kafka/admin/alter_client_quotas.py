@@ -4,6 +4,7 @@ import asyncio
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of, slices
 from api.kafka.context import Caller
+from broker.steps import Pace
 from metadata import requests
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.quota_changes import checked_changes, checked_entity
@@ -28,7 +29,9 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
     changes: dict[QuotaEntity, QuotaChanges] = {}
     entities: list[QuotaEntity | None] = []
     failures: dict[int | QuotaEntity, Failure] = {}
+    pace = Pace()
     for index, entry in enumerate(request.entries):
+        await pace.pause_if_due()
         try:
             entity, changed = _checked(entry)
         except RefusedError as refused:

@@ -4,6 +4,9 @@
 plans name a directory for each replica, and continues if that is the right one.
 """
 
+from collections.abc import Mapping
+from uuid import UUID
+
 from api.kafka.context import Caller
 from broker.log_directories import DirectoryState
 from wire.errors import ErrorCode
@@ -15,33 +18,37 @@ from wire.messages.alter_replica_log_dirs import (
 )
 from wire.messages.headers import RequestHeader
 
+Homes = Mapping[tuple[UUID, int], DirectoryState]
+"""The directory of each replica."""
+
 
 def handle(caller: Caller, _: RequestHeader, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse:
     states = caller.listener.context.node.directory_states()
+    homes = {log.key: state for state in states for log in state.logs}
     by_topic: dict[str, list[AlterReplicaLogDirPartitionResult]] = {}
     for wanted in request.dirs:
         for topic in wanted.topics:
             results = by_topic.setdefault(topic.name, [])
             for partition in topic.partitions:
-                code = _code(caller, states, wanted.path, topic.name, partition)
+                code = _code(caller, states, homes, wanted.path, (topic.name, partition))
                 results.append(AlterReplicaLogDirPartitionResult(partition, code))
     return AlterReplicaLogDirsResponse(
         results=[AlterReplicaLogDirTopicResult(name, results) for name, results in by_topic.items()]
     )
 
 
-def _code(caller: Caller, states: list[DirectoryState], path: str, topic_name: str, partition: int) -> ErrorCode:
-    node = caller.listener.context.node
+def _code(caller: Caller, states: list[DirectoryState], homes: Homes, path: str, replica: tuple[str, int]) -> ErrorCode:
+    node, (name, partition) = caller.listener.context.node, replica
     named = next((state for state in states if state.path == path), None)
     if named is None:
         return ErrorCode.LOG_DIR_NOT_FOUND
     if named.is_offline:
         return ErrorCode.KAFKA_STORAGE_ERROR
-    topic = node.image.topic(topic_name)
+    topic = node.image.topic(name)
     if topic is None or not 0 <= partition < len(topic.partitions):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    homes = [state for state in states for log in state.logs if log.key == (topic.topic_id, partition)]
-    is_due = not homes and len(states) > 1  # it is being created; the tool asks again
+    home = homes.get((topic.topic_id, partition))
+    is_due = home is None and len(states) > 1  # it is being created; the tool asks again
     if is_due or node.broker_id not in topic.partitions[partition].replicas:
         return ErrorCode.REPLICA_NOT_AVAILABLE
-    return ErrorCode.NONE if not homes or named in homes else ErrorCode.LOG_DIR_NOT_FOUND
+    return ErrorCode.NONE if home is None or home is named else ErrorCode.LOG_DIR_NOT_FOUND

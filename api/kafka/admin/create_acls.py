@@ -9,6 +9,7 @@ from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of
 from api.kafka.admin.describe_acls import check_enabled
 from api.kafka.context import Caller
 from broker.access.acl_changes import add_acls
+from broker.steps import collect
 from metadata.access.acl_filter import acl_of_codes
 from metadata.access.acls import Acl
 from wire.errors import RefusedError
@@ -21,7 +22,7 @@ def handle(caller: Caller, _: RequestHeader, request: CreateAclsRequest) -> asyn
 
 
 async def _create(caller: Caller, creations: list[AclCreation]) -> CreateAclsResponse:
-    acls = [_acl_or_failure(caller, creation) for creation in creations]
+    acls = await collect(_acl_or_failure(caller, creation) for creation in creations)
     valid = dict.fromkeys(acl for acl in acls if isinstance(acl, Acl))
     outcome = await attempt(add_acls(AdminCall(caller).ask, valid))
     results = (acl if isinstance(acl, Failure) else outcome for acl in acls)

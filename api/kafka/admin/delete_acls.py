@@ -9,6 +9,7 @@ from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of
 from api.kafka.admin.describe_acls import check_enabled
 from api.kafka.context import Caller
 from broker.access.acl_changes import remove_acls
+from broker.steps import collect
 from metadata.access.acl_filter import AclFilter
 from metadata.access.acls import Acl
 from wire.errors import RefusedError
@@ -28,14 +29,14 @@ def handle(caller: Caller, _: RequestHeader, request: DeleteAclsRequest) -> asyn
 
 async def _delete(caller: Caller, filters: list[DeleteAclsFilter]) -> DeleteAclsResponse:
     call = AdminCall(caller)
-    wanted = [_filter_or_failure(caller, one) for one in filters]
+    wanted = await collect(_filter_or_failure(caller, one) for one in filters)
     valid = [one for one in wanted if isinstance(one, AclFilter)]
     removed = await attempt(remove_acls(call.ask, lambda: call.node.image.access.acls, valid)) if valid else []
     if isinstance(removed, Failure):
         results = [_refused(one if isinstance(one, Failure) else removed) for one in wanted]
     else:
         following = iter(removed)
-        results = [_refused(one) if isinstance(one, Failure) else _removed(next(following)) for one in wanted]
+        results = [_refused(one) if isinstance(one, Failure) else await _removed(next(following)) for one in wanted]
     return DeleteAclsResponse(filter_results=results)
 
 
@@ -59,8 +60,8 @@ def _refused(failure: Failure) -> DeleteAclsFilterResult:
     return DeleteAclsFilterResult(failure.code, failure.message)
 
 
-def _removed(acls: list[Acl]) -> DeleteAclsFilterResult:
-    return DeleteAclsFilterResult(error_message=None, matching_acls=[_matching(acl) for acl in acls])
+async def _removed(acls: list[Acl]) -> DeleteAclsFilterResult:
+    return DeleteAclsFilterResult(error_message=None, matching_acls=await collect(map(_matching, acls)))
 
 
 def _matching(acl: Acl) -> DeleteAclsMatchingAcl:

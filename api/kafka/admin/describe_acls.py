@@ -4,10 +4,13 @@ off, as from Kafka without an authorizer; consoles then hide their pages for ACL
 2: flexible. 3: patterns by user resource.
 """
 
+import asyncio
 from itertools import groupby
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.access.acl_changes import select_acls
+from broker.steps import begin, collect
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_filter import AclFilter
 from metadata.access.acls import Acl
@@ -29,10 +32,16 @@ SECURITY_DISABLED: Final = RefusedError(
 def check_enabled(caller: Caller) -> None:
     """Raise RefusedError(SECURITY_DISABLED) while access control is off."""
     if caller.listener.context.node.authorizer.control is AccessControl.OFF:
-        raise SECURITY_DISABLED
+        raise SECURITY_DISABLED.with_traceback(None)  # or it would keep the frames of all its uses
 
 
-def handle(caller: Caller, _: RequestHeader, request: DescribeAclsRequest) -> DescribeAclsResponse:
+def handle(
+    caller: Caller, _: RequestHeader, request: DescribeAclsRequest
+) -> DescribeAclsResponse | asyncio.Future[DescribeAclsResponse]:
+    return begin(_describe(caller, request))
+
+
+async def _describe(caller: Caller, request: DescribeAclsRequest) -> DescribeAclsResponse:
     try:
         check_enabled(caller)
         acl_filter = AclFilter.of_codes(
@@ -46,11 +55,11 @@ def handle(caller: Caller, _: RequestHeader, request: DescribeAclsRequest) -> De
         )
     except RefusedError as refused:
         return DescribeAclsResponse(error_code=refused.code, error_message=refused.message)
-    acls = acl_filter.select(caller.listener.context.node.image.access.acls)
-    resources = [
+    acls = await select_acls(acl_filter, caller.listener.context.node.image.access.acls)
+    resources = await collect(
         DescribeAclsResource(pattern.resource_type, pattern.name, pattern.pattern_type, list(map(_description, some)))
         for pattern, some in groupby(acls, key=lambda acl: acl.pattern)
-    ]
+    )
     return DescribeAclsResponse(error_message=None, resources=resources)
 
 

@@ -3,13 +3,15 @@
 Each component of the filter must match: an exact name, the default, or any of them. Strict: nothing else limits.
 """
 
+import asyncio
 from collections.abc import Callable
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.steps import begin, collect, keep, sort
 from metadata.access.client_quotas import QuotaEntity
 from metadata.access.quota_changes import FIELDS
-from metadata.access.quota_rules import ANY, in_order
+from metadata.access.quota_rules import ANY, list_position
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_client_quotas import (
     DEFAULT,
@@ -27,19 +29,25 @@ from wire.messages.headers import RequestHeader
 NAMES: Final = tuple(FIELDS.items())
 
 
-def handle(caller: Caller, _: RequestHeader, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse:
+def handle(
+    caller: Caller, _: RequestHeader, request: DescribeClientQuotasRequest
+) -> DescribeClientQuotasResponse | asyncio.Future[DescribeClientQuotasResponse]:
+    return begin(_describe(caller, request))
+
+
+async def _describe(caller: Caller, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse:
     try:
         matches = _filter(request)
     except RefusedError as refused:
         return DescribeClientQuotasResponse(error_code=refused.code, error_message=refused.message, entries=None)
     quotas = caller.listener.context.node.image.access.quotas
+    entities = await sort(await keep(matches, quotas), key=list_position)
     return DescribeClientQuotasResponse(
         error_message=None,
-        entries=[
+        entries=await collect(
             DescribedQuota(_entity(entity), [QuotaValue(key, value) for key, value in sorted(quotas[entity].items())])
-            for entity in in_order(quotas)
-            if matches(entity)
-        ],
+            for entity in entities
+        ),
     )
 
 

@@ -44,7 +44,7 @@ def _describe(
     except RefusedError as refused:
         failure = failure_of(refused)
         return DescribeConfigsResult(failure.code, failure.message, kind, name)
-    keys = resource.configuration_keys
+    keys = set(resource.configuration_keys or ())
     return DescribeConfigsResult(0, None, kind, name, [one for one in found if not keys or one.name in keys])
 
 

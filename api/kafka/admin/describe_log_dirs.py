@@ -4,9 +4,11 @@
 which none is. Replicas never move between directories, so none has a lag.
 """
 
+import asyncio
+
 from api.kafka.context import Caller
 from broker.log_directories import DirectoryState
-from logstore.partition_log import PartitionLog  # noqa: TC001 - as everywhere in this package
+from broker.steps import Pace, begin
 from wire.errors import ErrorCode
 from wire.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
@@ -18,23 +20,28 @@ from wire.messages.describe_log_dirs import (
 from wire.messages.headers import RequestHeader
 
 
-def handle(caller: Caller, _: RequestHeader, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
+def handle(
+    caller: Caller, _: RequestHeader, request: DescribeLogDirsRequest
+) -> DescribeLogDirsResponse | asyncio.Future[DescribeLogDirsResponse]:
+    return begin(_describe(caller, request))
+
+
+async def _describe(caller: Caller, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
     asked = None
     if request.topics is not None:
         asked = {(topic.topic, partition) for topic in request.topics for partition in topic.partitions}
     states = caller.listener.context.node.directory_states()
-    return DescribeLogDirsResponse(results=[_directory(state, asked) for state in states])
+    return DescribeLogDirsResponse(results=[await _directory(state, asked) for state in states])
 
 
-def _directory(state: DirectoryState, asked: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
+async def _directory(state: DirectoryState, asked: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
     if state.is_offline:
         return DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, state.path)
-    by_topic: dict[str, list[PartitionLog]] = {}
+    by_topic: dict[str, list[DescribeLogDirsPartition]] = {}
+    pace = Pace()
     for log in state.logs:
         if asked is None or (log.topic_name, log.partition) in asked:
-            by_topic.setdefault(log.topic_name, []).append(log)
-    topics = [
-        DescribeLogDirsTopic(name, [DescribeLogDirsPartition(log.partition, log.size_bytes) for log in logs])
-        for name, logs in by_topic.items()
-    ]
+            by_topic.setdefault(log.topic_name, []).append(DescribeLogDirsPartition(log.partition, log.size_bytes))
+        await pace.pause_if_due()
+    topics = [DescribeLogDirsTopic(name, partitions) for name, partitions in by_topic.items()]
     return DescribeLogDirsResult(0, state.path, topics, state.total_bytes, state.usable_bytes)

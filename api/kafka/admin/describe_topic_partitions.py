@@ -5,12 +5,16 @@ eligible replicas the list is empty, never null, which Kafka's own tools cannot 
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
+
+from msgspec import structs
 
 from api.kafka.context import Caller, KafkaNode
 from api.kafka.leaders import reachable_leader
+from api.kafka.lists.list_rule import Handler, ListRule, result_of
 from api.kafka.metadata import reachable_brokers
 from api.kafka.rights.operations import ALL_TOPIC_OPERATIONS
+from broker.steps import sort
 from metadata.image import Endpoint, Image, Topic
 from metadata.topic_names import INTERNAL_TOPICS, check_name
 from wire.errors import ErrorCode, RefusedError
@@ -20,8 +24,10 @@ from wire.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
+    TopicRequest,
 )
 from wire.messages.headers import RequestHeader
+from wire.schema import Message
 
 PARTITIONS_MAX: Final = 2_000
 """Per page: Kafka's max.request.partition.size.limit."""
@@ -39,6 +45,21 @@ def handle(
         if not page.add(name, from_partition=max(0, start.partition_index) if name == start.topic_name else 0):
             break
     return DescribeTopicPartitionsResponse(topics=page.topics, next_cursor=page.next_cursor)
+
+
+class OnePage(ListRule):
+    """Clients name all their topics in the request for each page, but only the first ones can be on it."""
+
+    async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
+        start = (request.cursor or Cursor()).topic_name
+        names = await sort({topic.name for topic in request.topics if topic.name >= start})
+        if request.topics and not names:
+            return DescribeTopicPartitionsResponse()
+        first = structs.replace(request, topics=[TopicRequest(name) for name in names[:PARTITIONS_MAX]])
+        page: DescribeTopicPartitionsResponse = await result_of(handle(caller, header, first))
+        if page.next_cursor is None and len(names) > PARTITIONS_MAX:
+            return structs.replace(page, next_cursor=Cursor(names[PARTITIONS_MAX], 0))
+        return page
 
 
 class _Page:

@@ -1,9 +1,11 @@
 """DescribeUserScramCredentials 0: which mechanisms users have, and with how many iterations (KIP-554)."""
 
+import asyncio
 from collections import Counter
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.steps import begin, collect
 from metadata.access.credentials import ScramMechanism, Users
 from wire.errors import ErrorCode
 from wire.messages.describe_user_scram_credentials import (
@@ -22,11 +24,17 @@ MECHANISMS: Final = {SCRAM_SHA_256: ScramMechanism.SHA_256, SCRAM_SHA_512: Scram
 
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeUserScramCredentialsRequest
+) -> DescribeUserScramCredentialsResponse | asyncio.Future[DescribeUserScramCredentialsResponse]:
+    return begin(_describe(caller, request))
+
+
+async def _describe(
+    caller: Caller, request: DescribeUserScramCredentialsRequest
 ) -> DescribeUserScramCredentialsResponse:
     users = caller.listener.context.node.image.access.users
     asked = Counter(user.name for user in request.users or ()) or Counter(sorted(users))
     return DescribeUserScramCredentialsResponse(
-        error_message=None, results=[_result(users, name, count) for name, count in asked.items()]
+        error_message=None, results=await collect(_result(users, name, count) for name, count in asked.items())
     )
 
 

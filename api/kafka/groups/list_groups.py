@@ -4,15 +4,24 @@
 COORDINATOR_LOAD_IN_PROGRESS while a partition's groups are being loaded, since an incomplete list would mislead.
 """
 
+import asyncio
+
 from api.kafka.context import Caller
 from broker.groups.classic.group_answers import CLASSIC, group_listing
 from broker.groups.classic.group_state import GroupState
+from broker.steps import begin, collect, keep
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 
 
-def handle(caller: Caller, _: RequestHeader, request: ListGroupsRequest) -> ListGroupsResponse:
+def handle(
+    caller: Caller, _: RequestHeader, request: ListGroupsRequest
+) -> ListGroupsResponse | asyncio.Future[ListGroupsResponse]:
+    return begin(_list(caller, request))
+
+
+async def _list(caller: Caller, request: ListGroupsRequest) -> ListGroupsResponse:
     try:
         shards = caller.listener.context.node.groups.shards()
     except RefusedError as refused:
@@ -21,11 +30,8 @@ def handle(caller: Caller, _: RequestHeader, request: ListGroupsRequest) -> List
     types = {kind.lower() for kind in request.types_filter}
     if types and CLASSIC not in types:
         return ListGroupsResponse()
-    return ListGroupsResponse(
-        groups=[
-            group_listing(group)
-            for shard in shards
-            for group in shard.core.groups.values()
-            if group.state is not GroupState.DEAD and (not states or group.state.lower() in states)
-        ]
+    groups = await keep(
+        lambda group: group.state is not GroupState.DEAD and (not states or group.state.lower() in states),
+        [group for shard in shards for group in shard.core.groups.values()],
     )
+    return ListGroupsResponse(groups=await collect(map(group_listing, groups)))

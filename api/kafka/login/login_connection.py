@@ -11,12 +11,12 @@ from typing import Final
 
 from api.kafka import api_versions
 from api.kafka.context import ListenerContext
+from api.kafka.lists.list_rule import DECODED_AT_ONCE
 from api.kafka.login.login import Login
 from broker.event_log import logger
 from wire.connection import DecodeError, ServerConnection, read_request
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
-from wire.messages.fetch import FetchRequest
 from wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from wire.messages.sasl_handshake import SaslHandshakeRequest
 from wire.schema import Buffer, Message
@@ -28,6 +28,7 @@ LOGIN_REQUESTS_MAX: Final = 20
 LARGE_BYTES: Final = 16 * 1024
 """Most logins take less. Larger ones get through while all on this node take less than `ALL_BYTES_MAX`."""
 ALL_BYTES_MAX: Final = 32 * 1024 * 1024
+LOGIN_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 _LENGTH: Final = struct.Struct(">i")
 
 _log: Final = logger(api="kafka")
@@ -142,7 +143,11 @@ class LoginConnection(asyncio.Protocol):
             return await self._respond_to_token(frame)
         request = read_request(memoryview(frame))
         answer: Message
-        match request.request() if request.has_known_version else None:
+        if request.header.api_key == ApiKey.FETCH and request.has_known_version and self.login.accept_follower():
+            self._received[:0] = _LENGTH.pack(len(frame)) + frame
+            return []
+        is_for_login = request.header.api_key in LOGIN_APIS and request.has_known_version
+        match request.short_request(DECODED_AT_ONCE) if is_for_login else None:
             case ApiVersionsRequest() as versions:
                 answer = api_versions.handle(self, request.header, versions)
             case SaslHandshakeRequest(mechanism):
@@ -150,9 +155,6 @@ class LoginConnection(asyncio.Protocol):
                 answer = self.login.handshake(mechanism)
             case SaslAuthenticateRequest(message):
                 answer = await self.login.authenticate(message)
-            case FetchRequest() if self.login.accept_follower():
-                self._received[:0] = _LENGTH.pack(len(frame)) + frame
-                return []
             case None if request.header.api_key == ApiKey.API_VERSIONS:
                 answer = api_versions.answer_unsupported_version(self)
             case _:

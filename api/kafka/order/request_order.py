@@ -3,7 +3,7 @@
 Requests are handled and answered in the order of their arrival, and a pending answer does not delay the handling of
 later requests. But Kafka handles one request at a time, so a client may commit an offset and fetch it without waiting.
 Therefore a request waits for earlier ones that write what it reads or changes (`registry` declares both), and for no
-others.
+others. A request with long lists is handled as by Kafka: after all earlier writes, and before any later request.
 
 Invariants:
 - no request waits for one that only reads, such as a long poll;
@@ -18,8 +18,11 @@ from typing import Any, Final
 from weakref import ref
 
 from api.kafka.context import Caller
+from api.kafka.lists.long_messages import answer_long_request
 from api.kafka.order.request_scope import Scope
 from api.kafka.order.served_api import Access, Answer, ServedApi
+from wire.codec import TooManyEntriesError
+from wire.connection import RequestFrame
 from wire.messages.headers import RequestHeader
 
 APPENDS: Final = Access.APPENDS
@@ -28,7 +31,7 @@ PendingAnswer = asyncio.Future[Any]
 
 
 class RequestOrder:
-    __slots__ = ("_appends", "_changes", "until_handled")
+    __slots__ = ("_appends", "_changes", "is_held", "until_handled")
 
     def __init__(self) -> None:
         self._appends: deque[tuple[PendingAnswer, ServedApi, ref[Any]]] = deque()
@@ -37,6 +40,8 @@ class RequestOrder:
         self._changes: deque[tuple[PendingAnswer, Scope]] = deque()
         self.until_handled: asyncio.Future[None] | None = None
         """Done when the last request can be dropped from memory; None if it did not have to wait for earlier ones."""
+        self.is_held = False
+        """Whether a long request is being handled, or has failed: no other may follow."""
 
     @property
     def has_changes(self) -> bool:
@@ -49,6 +54,14 @@ class RequestOrder:
         while appends and appends[0][0].done():
             appends.popleft()
         appends.append((answer, served, ref(request)))
+
+    def decode_and_answer(self, caller: Caller, served: ServedApi, frame: RequestFrame) -> Answer:
+        """As `answer`, or `answer_long`; raises DecodeError."""
+        try:
+            request = frame.short_request(served.lists.at_once)
+        except TooManyEntriesError:
+            return self.answer_long(caller, served, frame)
+        return self.answer(caller, served, frame.header, request)
 
     def answer(self, caller: Caller, served: ServedApi, header: RequestHeader, request: Any) -> Answer:
         """Handle a request, at once or after the earlier requests with which it overlaps."""
@@ -72,6 +85,20 @@ class RequestOrder:
         elif access is CHANGES and isinstance(answer, Future):
             self._changes.append((answer, served.scope(caller, request)))
         return answer
+
+    def answer_long(self, caller: Caller, served: ServedApi, frame: RequestFrame) -> PendingAnswer:
+        """Handle a request with more entries than its API decodes at once."""
+        earlier = [one[0] for one in self._changes] + [one[0] for one in self._appends]
+        later = asyncio.ensure_future(_answer_long_after(earlier, caller, served, frame))
+        handled = self.until_handled = asyncio.get_running_loop().create_future()
+        self.is_held = True
+
+        def on_answer(_: PendingAnswer) -> None:
+            self.is_held = later.cancelled() or later.exception() is not None
+            _end_handling(caller, handled)
+
+        later.add_done_callback(on_answer)
+        return later
 
     def _overlapping_writes(self, caller: Caller, scope: Scope, *, is_append: bool) -> list[PendingAnswer]:
         """Return the unanswered writes that overlap with `scope`."""
@@ -102,6 +129,14 @@ async def _answer_after(
     answer = served.handle(caller, header, request)
     _end_handling(caller, handled)
     return await answer if isinstance(answer, asyncio.Future) else answer
+
+
+async def _answer_long_after(
+    earlier: list[PendingAnswer], caller: Caller, served: ServedApi, frame: RequestFrame
+) -> Any:
+    if earlier:
+        await asyncio.wait(earlier)
+    return await answer_long_request(caller, served.handle, served.lists, frame)
 
 
 def _end_handling(caller: Caller, handled: asyncio.Future[None]) -> None:

@@ -1,18 +1,14 @@
 """An API as listeners serve it: its handler, and the state that its requests read or change."""
 
-import asyncio
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from api.kafka.context import Caller
+from api.kafka.lists.list_rule import Answer, Handler, ListRule
 from api.kafka.order.request_scope import Scope
-from wire.messages.headers import RequestHeader
-from wire.schema import Message
 
-Answer = Message | asyncio.Future[Any] | None
-"""A message, a future of one, or None if there is no answer (Produce with acks=0)."""
-Handler = Callable[[Caller, RequestHeader, Any], Answer]
+__all__ = ["Access", "Answer", "Handler", "ServedApi"]
 
 
 class Access(Enum):
@@ -32,3 +28,4 @@ class ServedApi(NamedTuple):
     versions: range
     access: Access | None
     scope: Callable[[Caller, Any], Scope]
+    lists: ListRule = ListRule()

@@ -16,6 +16,7 @@ effect, and logged once. The partition's leader checks that the follower is assi
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -23,9 +24,11 @@ from api.kafka.context import Caller
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from broker.access.identity import UNPROVEN_FOLLOWER, node_principal
 from broker.access.quota_usage import quota_client
-from broker.fetch_sessions import FINAL_EPOCH, NO_SESSION, FetchMetadata, FetchSession, has_changed, note_sent
-from broker.partition_fetches import Answers, FetchBounds, FetchedPartition, FetchSet, Follower, ReadPosition, TopicKey
+from broker.fetch_sessions import FULL_EPOCH, NO_SESSION, FetchMetadata, FetchSession, has_changed, note_sent
+from broker.fetch_values import FetchBounds, Follower, ReadPosition
+from broker.partition_fetches import Answers, FetchedPartition, FetchSet, TopicKey
 from broker.replication.replica import Fetched
+from broker.steps import Pace, runs
 from logstore.log_answers import OffsetOutOfRangeError
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
@@ -43,6 +46,10 @@ from wire.messages.headers import RequestHeader
 IDS_SINCE: Final = 13
 REPLICA_EPOCH_SINCE: Final = 15
 READ_COMMITTED: Final = 1
+AT_ONCE: Final = 2_000
+"""More partitions are taken from a request, and put into an answer, in steps."""
+SESSION_PARTITIONS_MAX: Final = 100_000
+"""As many as a request may have: a session could grow with each one."""
 NO_DIVERGENCE: Final = EpochEndOffset()
 
 
@@ -52,11 +59,17 @@ def handle(
     context = caller.listener.context
     try:
         fetch = _Fetch(caller, header, request)
+        is_long = _partitions_count(request) > AT_ONCE
+        if not is_long:
+            fetch.add_partitions(request.topics)
+            fetch.open_session()
     except RefusedError as refused:
         return FetchResponse(error_code=refused.code)
     if fetch.fetched.follower is not None:
         caller.serve_follower()
-    elif context.bytes_in_flight.answers.must_wait:
+    if is_long:
+        return asyncio.ensure_future(fetch.begin_in_steps())
+    if fetch.fetched.follower is None and context.bytes_in_flight.answers.must_wait:
         return asyncio.ensure_future(fetch.begin_in_turn())
     return fetch.begin()
 
@@ -85,14 +98,23 @@ class _Fetch:
             self.fetched: FetchSet = self._session.fetched
             for forgotten in request.forgotten_topics_data:
                 self.fetched.drop(forgotten.topic_id if uses_ids else forgotten.topic, forgotten.partitions)
-            _add_partitions(self.fetched, request.topics, uses_ids=uses_ids)
+            if len(self.fetched) > SESSION_PARTITIONS_MAX:
+                context.sessions.close(named.session_id, follower=follower)
+                reason = f"a fetch session may have {SESSION_PARTITIONS_MAX} partitions"
+                raise _refusal_error(caller, request, ErrorCode.FETCH_SESSION_ID_NOT_FOUND, reason)
             return
         if named.session_id != NO_SESSION:
             context.sessions.close(named.session_id, follower=follower)
         self.fetched = context.fetch_set(follower, identity)
-        _add_partitions(self.fetched, request.topics, uses_ids=uses_ids)
-        if named.epoch != FINAL_EPOCH:
-            self._session = context.sessions.open(self.fetched, uses_topic_ids=uses_ids, connection=caller)
+
+    def add_partitions(self, topics: Iterable[FetchTopic]) -> None:
+        _add_partitions(self.fetched, topics, uses_ids=self._version >= IDS_SINCE)
+
+    def open_session(self) -> None:
+        """Begin a session if the client asks for one; call it once the fetch has its partitions."""
+        if self._request.session_epoch == FULL_EPOCH:
+            sessions, uses_ids = self._caller.listener.context.sessions, self._version >= IDS_SINCE
+            self._session = sessions.open(self.fetched, uses_topic_ids=uses_ids, connection=self._caller)
 
     def begin(self) -> FetchResponse | asyncio.Future[FetchResponse]:
         request, context = self._request, self._caller.listener.context
@@ -108,10 +130,31 @@ class _Fetch:
             min_bytes=min(request.min_bytes, max_bytes),
             max_wait_ms=0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max),
         )
-        answer = context.fetches.fetch(self.fetched, bounds, self.answer)
+        answer: FetchResponse | asyncio.Future[FetchResponse]
+        if len(self.fetched) > AT_ONCE:
+            read: Answers | asyncio.Future[Answers] = context.fetches.fetch(self.fetched, bounds, _as_read)
+            answer = asyncio.ensure_future(self._answer_in_steps(read))
+            if not isinstance(read, dict):
+                answer.add_done_callback(partial(_cancel, read))  # also if the task never starts
+        else:
+            answer = context.fetches.fetch(self.fetched, bounds, self.answer)
         if self._session is None and not isinstance(answer, FetchResponse):
             answer.add_done_callback(lambda _: self._forget())  # also if it is cancelled
         return answer
+
+    async def begin_in_steps(self) -> FetchResponse:
+        """Take the partitions of a long request, and start the fetch."""
+        pace = Pace()
+        for topic in self._request.topics:
+            for some in runs(topic.partitions, AT_ONCE):
+                self.add_partitions([FetchTopic(topic.topic, topic.topic_id, some)])
+                await pace.pause_if_due()
+        self.open_session()
+        await pace.pause_if_due()
+        if self.fetched.follower is None and self._caller.listener.context.bytes_in_flight.answers.must_wait:
+            return await self.begin_in_turn()
+        answer = self.begin()
+        return answer if isinstance(answer, FetchResponse) else await answer
 
     async def begin_in_turn(self) -> FetchResponse:
         """Start the fetch once there is memory for its answer, which other consumers may still occupy."""
@@ -140,6 +183,21 @@ class _Fetch:
         if self._is_above_quota(answers):
             return self._answer_without_records()
         by_topic: dict[TopicKey, list[PartitionData]] = {}
+        return self._response(by_topic, has_refusals=self._add_answers(by_topic, answers))
+
+    async def _answer_in_steps(self, read: Answers | asyncio.Future[Answers]) -> FetchResponse:
+        answers = read if isinstance(read, dict) else await read
+        if self._is_above_quota(answers):
+            return self._answer_without_records()
+        by_topic: dict[TopicKey, list[PartitionData]] = {}
+        has_refusals, pace = False, Pace()
+        for some in runs(answers.items(), AT_ONCE):
+            has_refusals = self._add_answers(by_topic, dict(some)) or has_refusals
+            await pace.pause_if_due()
+        return self._response(by_topic, has_refusals=has_refusals)
+
+    def _add_answers(self, by_topic: dict[TopicKey, list[PartitionData]], answers: Answers) -> bool:
+        """Add what the client must learn of these partitions; returns whether one is refused."""
         topic: TopicKey | None = None
         found: list[PartitionData] = []
         refused = False
@@ -159,9 +217,12 @@ class _Fetch:
                 if partition.replica is not None and self.fetched.follower is None:
                     partition.replica.counts.bytes_out += len(answered.fetched.slice.data)
                 found.append(self._partition(partition.index, answered.fetched))
+        return refused
+
+    def _response(self, by_topic: dict[TopicKey, list[PartitionData]], *, has_refusals: bool) -> FetchResponse:
         self._forget()
         session_id = NO_SESSION if self._session is None else self._session.session_id
-        if not refused:
+        if not has_refusals:
             return FetchResponse(0, 0, session_id, self._topics(by_topic))
         leaders = [data.current_leader for found in by_topic.values() for data in found]
         endpoints = node_endpoints(self._caller.listener, leaders)
@@ -214,6 +275,22 @@ class _Fetch:
             aborted_transactions=self._aborted_transactions(()),
             records=b"",
         )
+
+
+def _cancel(future: asyncio.Future[Answers], _: object) -> None:
+    future.cancel()
+
+
+def _as_read(answers: Answers) -> Answers:
+    return answers
+
+
+def _partitions_count(request: FetchRequest) -> int:
+    """A topic counts as one more."""
+    count = 0
+    for topic in request.topics:
+        count += 1 + len(topic.partitions)
+    return count
 
 
 def _add_partitions(fetched: FetchSet, topics: Iterable[FetchTopic], *, uses_ids: bool) -> None:

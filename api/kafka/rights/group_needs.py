@@ -6,6 +6,7 @@ from msgspec import structs
 
 from api.kafka.rights.needs import Remainder, Verdict, divide, topics, without
 from api.kafka.rights.rights import Rights
+from broker.steps import keep
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest
@@ -85,8 +86,10 @@ def list_groups(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder
     if rights.may_see(Operation.DESCRIBE, ResourceType.CLUSTER):
         return None
 
-    def complete(answer: ListGroupsResponse) -> ListGroupsResponse:
-        seen = [one for one in answer.groups if rights.may_see(Operation.DESCRIBE, ResourceType.GROUP, one.group_id)]
+    async def complete(answer: ListGroupsResponse) -> ListGroupsResponse:
+        seen = await keep(
+            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.GROUP, one.group_id), answer.groups
+        )
         return structs.replace(answer, groups=seen)
 
     return Remainder(request, complete)

@@ -5,12 +5,14 @@ While access control is off, this costs a request one comparison.
 
 import asyncio
 from collections.abc import Callable
+from types import CoroutineType
 from typing import Any
 
 from api.kafka.context import Caller
 from api.kafka.order.served_api import Answer, Handler
 from api.kafka.rights.needs import Needs, Remainder
 from api.kafka.rights.rights import Rights
+from broker.steps import begin
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.schema import Message
@@ -42,23 +44,16 @@ def refusal(response: type[Message], refused: RefusedError) -> Message:
 
 
 def completed(answer: Answer, complete: Callable[[Any], Any]) -> Answer:
-    """Apply `complete` to an answer, now or later; cancelling that future also cancels the handler's."""
+    """Apply `complete`, which may work in steps, to an answer; cancelling that future also cancels the handler's."""
     if not isinstance(answer, asyncio.Future):
-        completed: Answer = complete(answer)
-        return completed
-    completing: asyncio.Future[Any] = answer.get_loop().create_future()
-
-    def on_answer(done: asyncio.Future[Any]) -> None:
-        if completing.done():
-            return
-        if done.cancelled():
-            completing.cancel()
-            return
-        try:
-            completing.set_result(complete(done.result()))
-        except Exception as error:  # noqa: BLE001 - the connection handles it
-            completing.set_exception(error)
-
-    answer.add_done_callback(on_answer)
-    completing.add_done_callback(lambda _: answer.cancel())
+        result = complete(answer)
+        whole: Answer = begin(result) if isinstance(result, CoroutineType) else result
+        return whole
+    completing = asyncio.ensure_future(_complete_later(answer, complete))
+    completing.add_done_callback(lambda _: answer.cancel())  # also if it never starts
     return completing
+
+
+async def _complete_later(answer: asyncio.Future[Any], complete: Callable[[Any], Any]) -> Any:
+    result = complete(await answer)
+    return await result if isinstance(result, CoroutineType) else result

@@ -10,6 +10,7 @@ from msgspec import structs
 from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.rights import Rights
 from api.kafka.rights.topic_needs import creation_refusal, described_topics
+from broker.steps import collect
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
@@ -26,10 +27,10 @@ def metadata(rights: Rights, version: int, request: MetadataRequest) -> Remainde
         allowed, refused = divide(request.topics, lambda topic: _refusal(rights, version, request, topic))
         refusals = [_without_description(version, *one) for one in refused]
 
-    def complete(answer: MetadataResponse) -> MetadataResponse:
+    async def complete(answer: MetadataResponse) -> MetadataResponse:
         topics = answer.topics if allowed else []  # in version 0, no topics are all topics
         if request.include_topic_authorized_operations:
-            topics = [_with_operations(rights, topic) for topic in topics]
+            topics = await collect(_with_operations(rights, topic) for topic in topics)
         operations = answer.cluster_authorized_operations
         if request.include_cluster_authorized_operations:
             operations = cluster_operations(rights)

@@ -23,6 +23,7 @@ class Remainder(NamedTuple):
 
     request: Any
     complete: Callable[[Any], Any]
+    """A coroutine function if it goes through a list that grows with the cluster."""
 
 
 Verdict = Message | Remainder | None

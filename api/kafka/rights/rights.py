@@ -23,6 +23,10 @@ CODES: Final = {
 }
 
 
+NAME_SHOWN_MAX: Final = 249
+"""An answer may repeat the refusal for each partition."""
+
+
 class Rights:
     __slots__ = ("caller",)
 
@@ -59,7 +63,7 @@ class Rights:
 
     def _refused(self, operation: Operation, resource_type: ResourceType, name: str) -> RefusedError:
         kind = resource_type.name.lower().replace("_", " ")
-        resource = "the cluster" if resource_type is ResourceType.CLUSTER else f"{kind} {name!r}"
+        resource = "the cluster" if resource_type is ResourceType.CLUSTER else f"{kind} {name[:NAME_SHOWN_MAX]!r}"
         return RefusedError(
             CODES[resource_type], f"{self.caller.identity.principal} needs {operation.name} on {resource}"
         )

@@ -10,6 +10,7 @@ from msgspec import structs
 
 from api.kafka.rights.needs import Remainder, divide, topics, without
 from api.kafka.rights.rights import Rights
+from broker.steps import collect
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.create_partitions import CreatePartitionsTopic, CreatePartitionsTopicResult
@@ -34,8 +35,10 @@ def create_topics(rights: Rights, _: int, request: CreateTopicsRequest) -> Remai
         CreatableTopicResult(topic.name, error_code=error.code, error_message=error.message) for topic, error in refused
     ]
 
-    def complete(answer: CreateTopicsResponse) -> CreateTopicsResponse:
-        return structs.replace(answer, topics=[*(_with_configs(rights, one) for one in answer.topics), *refusals])
+    async def complete(answer: CreateTopicsResponse) -> CreateTopicsResponse:
+        return structs.replace(
+            answer, topics=[*await collect(_with_configs(rights, one) for one in answer.topics), *refusals]
+        )
 
     return Remainder(structs.replace(request, topics=allowed), complete)
 
@@ -103,8 +106,10 @@ def describe_topic_partitions(
     if not allowed:  # to the handler, no topics are all topics
         return DescribeTopicPartitionsResponse(topics=refusals)
 
-    def complete(answer: DescribeTopicPartitionsResponse) -> DescribeTopicPartitionsResponse:
-        return structs.replace(answer, topics=[*(_with_operations(rights, one) for one in answer.topics), *refusals])
+    async def complete(answer: DescribeTopicPartitionsResponse) -> DescribeTopicPartitionsResponse:
+        return structs.replace(
+            answer, topics=[*await collect(_with_operations(rights, one) for one in answer.topics), *refusals]
+        )
 
     return Remainder(structs.replace(request, topics=allowed), complete)
 

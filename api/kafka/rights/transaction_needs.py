@@ -7,6 +7,7 @@ from msgspec import structs
 from api.kafka.rights.needs import Remainder, Verdict, divide, topics
 from api.kafka.rights.rights import Rights
 from api.kafka.transactions.add_partitions_to_txn import BROKERS_SINCE, refuse_topics
+from broker.steps import keep
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -121,12 +122,11 @@ def _with_visible_topics(rights: Rights, transaction: DescribedTransaction) -> D
 def list_transactions(rights: Rights, _: int, request: ListTransactionsRequest) -> Remainder:
     """Leave out transactional ids without DESCRIBE."""
 
-    def complete(answer: ListTransactionsResponse) -> ListTransactionsResponse:
-        visible = [
-            one
-            for one in answer.transaction_states
-            if rights.may_see(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, one.transactional_id)
-        ]
+    async def complete(answer: ListTransactionsResponse) -> ListTransactionsResponse:
+        visible = await keep(
+            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, one.transactional_id),
+            answer.transaction_states,
+        )
         return structs.replace(answer, transaction_states=visible)
 
     return Remainder(request, complete)

@@ -10,6 +10,7 @@ from typing import Final
 from api.kafka.context import Caller
 from api.kafka.transactions.client_checks import check_usable, known_code, partition_error
 from broker.producer import Producer
+from broker.steps import Pace
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
 from metadata.image import Image
@@ -66,9 +67,10 @@ async def _answer_client(
 async def _answer_broker(
     caller: Caller, version: int, request: AddPartitionsToTxnRequest
 ) -> AddPartitionsToTxnResponse:
-    results = [
-        AddPartitionsToTxnResult(one.transactional_id, await _add(caller, version, one)) for one in request.transactions
-    ]
+    results, pace = [], Pace()
+    for one in request.transactions:
+        results.append(AddPartitionsToTxnResult(one.transactional_id, await _add(caller, version, one)))
+        await pace.pause_if_due()
     return AddPartitionsToTxnResponse(results_by_transaction=results)
 
 

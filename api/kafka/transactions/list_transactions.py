@@ -9,7 +9,8 @@ from typing import Final
 
 from api.kafka.context import Caller, KafkaContext, KafkaNode
 from api.kafka.patterns import matching_names
-from broker.transactions.transaction import State
+from broker.steps import collect, keep
+from broker.transactions.transaction import State, Transaction
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.list_transactions import ListedTransaction, ListTransactionsRequest, ListTransactionsResponse
@@ -27,7 +28,7 @@ def handle(
 
 async def _list(context: KafkaContext, request: ListTransactionsRequest) -> ListTransactionsResponse:
     try:
-        found = _select(context.node, request)
+        found = await _select(context.node, request)
         if request.transactional_id_pattern:
             names = await matching_names(request.transactional_id_pattern, (one.transactional_id for one in found))
             found = [one for one in found if one.transactional_id in names]
@@ -39,14 +40,19 @@ async def _list(context: KafkaContext, request: ListTransactionsRequest) -> List
     return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
 
 
-def _select(node: KafkaNode, request: ListTransactionsRequest) -> list[ListedTransaction]:
+async def _select(node: KafkaNode, request: ListTransactionsRequest) -> list[ListedTransaction]:
     """As in Kafka, an id without a transaction passes every duration."""
     states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
     now_ms = node.machine.clock.wall_ms()
-    return [
-        ListedTransaction(one.transactional_id, one.producer.producer_id, LABELS[one.state])
-        for one in node.transactions.transactions()
-        if (not states or LABELS[one.state] in states)
-        and (not producer_ids or one.producer.producer_id in producer_ids)
-        and (request.duration_filter < 0 or now_ms - one.start_ms > request.duration_filter)
-    ]
+
+    def is_selected(one: Transaction) -> bool:
+        return (
+            (not states or LABELS[one.state] in states)
+            and (not producer_ids or one.producer.producer_id in producer_ids)
+            and (request.duration_filter < 0 or now_ms - one.start_ms > request.duration_filter)
+        )
+
+    selected = await keep(is_selected, node.transactions.transactions())
+    return await collect(
+        ListedTransaction(one.transactional_id, one.producer.producer_id, LABELS[one.state]) for one in selected
+    )

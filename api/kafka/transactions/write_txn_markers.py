@@ -12,6 +12,7 @@ from api.kafka.leaders import NO_EPOCH, code_by_name
 from api.kafka.transactions.client_checks import partition_error
 from broker.access.audit import REQUESTER
 from broker.access.changes import LISTED_MAX, log_change
+from broker.steps import Pace
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.host import RETRIABLE
 from wire.errors import ErrorCode, RefusedError
@@ -40,7 +41,9 @@ async def _answer(caller: Caller, request: WriteTxnMarkersRequest) -> WriteTxnMa
     REQUESTER.set(caller.identity)
     node = caller.listener.context.node
     by_producer: dict[int, list[WritableTxnMarkerTopicResult]] = {}
+    pace = Pace()
     for marker in request.markers:
+        await pace.pause_if_due()
         by_producer.setdefault(marker.producer_id, []).extend(await _results(node, marker))
     return WriteTxnMarkersResponse([WritableTxnMarkerResult(*one) for one in by_producer.items()])
 

@@ -10,6 +10,7 @@ from api.kafka.order.request_order import RequestOrder
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.order.served_api import Access, ServedApi
 from api.kafka.registry import SERVED
+from broker.access.identity import ANONYMOUS, Identity
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
 from wire.errors import ErrorCode
@@ -156,7 +157,11 @@ async def test_only_what_was_written_is_waited_for(cluster, client):
     order, caller = (
         RequestOrder(),
         SimpleNamespace(
-            listener=cluster.nodes[0].listener.listener_context, client_software="", record_checks=RecordChecks()
+            listener=cluster.nodes[0].listener.listener_context,
+            client_software="",
+            identity=Identity(ANONYMOUS, "127.0.0.1"),
+            port=0,
+            record_checks=RecordChecks(),
         ),
     )
     pending = []

@@ -45,4 +45,4 @@ def test_a_filter_that_names_one_acl_whole_looks_at_no_others():
         whole = AclFilter(
             ResourceType.TOPIC, PatternType.LITERAL, name, "User:alice", "*", Operation.READ, Permission.ALLOW
         )
-        assert expected == whole.select(acls)
+        assert expected == list(filter(whole.matches, whole.candidates(acls)))

@@ -1,0 +1,162 @@
+"""Divide a long request into short ones, handle these in turn, and join their answers.
+
+The handler and the check of rights see ordinary requests. It suits APIs whose entries each have their own outcome.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import structs
+
+from api.kafka.context import Caller
+from api.kafka.lists.list_rule import DECODED_AT_ONCE, Answer, Handler, ListRule, result_of
+from broker.steps import Pace
+from wire.decoding import TEXT_BYTES_AN_ENTRY
+from wire.messages.headers import RequestHeader
+from wire.schema import Message
+
+PART_ENTRIES: Final = 250
+UNUSED_FIELDS: Final = frozenset({"member_id", "member_epoch"})
+"""Entries that differ only in these get the same answer."""
+ERROR_CODE: Final = "error_code"
+
+
+class InParts(ListRule):
+    def __init__(
+        self,
+        paths: Mapping[str, str],
+        *,
+        at_once: int = DECODED_AT_ONCE,
+        part_entries: int = PART_ENTRIES,
+        drops_repeats: bool = False,
+        waits_together: bool = False,
+    ) -> None:
+        """`paths`: for lists of the request, such as `topics.partitions`, those of the answer; one for each version.
+
+        `drops_repeats`: an entry that is named again is answered once, or a few bytes could ask for gigabytes.
+        `waits_together`: a part does not wait for the answer to the one before it.
+        """
+        super().__init__(at_once=at_once)
+        self.paths = [(asked.split("."), answered.split(".")) for asked, answered in paths.items()]
+        self._part_entries = part_entries
+        self._drops_repeats = drops_repeats
+        self._waits_together = waits_together
+
+    async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
+        asked, answered = next((one for one in self.paths if getattr(request, one[0][0])), self.paths[0])
+        division = _Division(self._part_entries, drops_repeats=self._drops_repeats)
+        answers: list[Answer] = []
+        pace = Pace()
+        try:
+            for part in division.parts(request, asked, ()):
+                if part is not None:
+                    answer = handle(caller, header, part[0])
+                    answers.append(answer if self._waits_together else await result_of(answer))
+                await pace.pause_if_due()
+            joined = _JoinedEntry(answered)
+            for answer in answers:
+                if (result := await result_of(answer)) is not None:
+                    joined.add(result)
+                await pace.pause_if_due()
+        finally:
+            for answer in answers:
+                if isinstance(answer, asyncio.Future) and not answer.cancel() and not answer.cancelled():
+                    answer.exception()  # only the first is raised
+        whole: Message | None = joined.entry
+        return whole
+
+
+class _Division:
+    """Cuts one request."""
+
+    def __init__(self, part_entries: int, *, drops_repeats: bool) -> None:
+        self._part_entries = part_entries
+        self._seen: set[object] | None = set() if drops_repeats else None
+
+    def parts(self, entry: Any, path: Sequence[str], parents: object) -> Iterator[tuple[Any, int] | None]:
+        """Yield copies of the entry with a share of its lists, and the weight of each; None for a repeat."""
+        name = path[0] if path else None
+        inner = None if name is None else getattr(entry, name)
+        values = _own_values(entry, name)
+        weight = 1 + sum(len(value) for value in values if isinstance(value, str)) // TEXT_BYTES_AN_ENTRY
+        if name is None or not inner:
+            asks_for_all = name is not None and inner is None
+            is_repeat = self._is_repeat((parents, values, asks_for_all))
+            yield None if is_repeat else (entry, self._part_entries if asks_for_all else weight)
+            return
+        share: list[Any] = []
+        share_weight, rest, identity = 0, path[1:], (parents, values)
+        for one in inner:
+            for part in self.parts(one, rest, identity):
+                if part is None:
+                    yield None
+                    continue
+                if share and share_weight + part[1] > self._part_entries:
+                    yield structs.replace(entry, **{name: share}), weight + share_weight
+                    share, share_weight = [], 0
+                share.append(part[0])
+                share_weight += part[1]
+        if share:
+            yield structs.replace(entry, **{name: share}), weight + share_weight
+
+    def _is_repeat(self, identity: object) -> bool:
+        if self._seen is None:
+            return False
+        count = len(self._seen)
+        self._seen.add(identity)
+        return len(self._seen) == count
+
+
+def _own_values(entry: Any, list_name: str | None) -> tuple[Any, ...]:
+    """Return what identifies an entry: all but the list that is divided, and its error."""
+    if not isinstance(entry, Message):
+        return (entry,)
+    return tuple(
+        tuple(value) if isinstance(value, list) else value
+        for name, value in zip(entry.__struct_fields__, structs.astuple(entry), strict=True)
+        if name not in (list_name, ERROR_CODE) and name not in UNUSED_FIELDS
+    )
+
+
+class _JoinedEntry:
+    """An answer, or one of its entries, of which several parts may each have a share."""
+
+    __slots__ = ("_inner", "_path", "entry")
+
+    def __init__(self, path: Sequence[str]) -> None:
+        self._path = path
+        self._inner: dict[object, _JoinedEntry] = {}
+        self.entry: Any = None
+
+    def add(self, share: Any) -> None:
+        """Add a share. The error of one share is that of the whole entry."""
+        name, rest = self._path[0], self._path[1:]
+        if self.entry is not None and getattr(self.entry, ERROR_CODE, None):
+            return
+        if self.entry is None:
+            self.entry = structs.replace(share, **{name: []})
+        elif getattr(share, ERROR_CODE, None):
+            for field, value in structs.asdict(share).items():
+                structs.force_setattr(self.entry, field, value)  # its parent has it already
+            return
+        else:
+            self._add_other_lists(share)
+        entries = getattr(self.entry, name)
+        if not rest:
+            entries += getattr(share, name)
+            return
+        for one in getattr(share, name):
+            identity = _own_values(one, rest[0])
+            inner = self._inner.get(identity) or self._inner.setdefault(identity, _JoinedEntry(rest))
+            is_new = inner.entry is None
+            inner.add(one)
+            if is_new:
+                entries.append(inner.entry)
+
+    def _add_other_lists(self, share: Any) -> None:
+        """These are brokers, by their id, which a part may name as leaders."""
+        for field, value in structs.asdict(share).items():
+            if field != self._path[0] and value and isinstance(value, list):
+                brokers = {one.node_id: one for one in (*getattr(self.entry, field), *value)}
+                structs.force_setattr(self.entry, field, list(brokers.values()))

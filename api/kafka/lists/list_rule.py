@@ -1,0 +1,65 @@
+"""What an API does with a request whose lists are long: it takes it whole, or refuses it above a limit of its own."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+from api.kafka.context import Caller
+from wire.codec import DecodeError
+from wire.errors import ErrorCode
+from wire.messages import API
+from wire.messages.headers import RequestHeader
+from wire.schema import Message, fields_in
+
+DECODED_AT_ONCE: Final = 1_000
+
+Answer = Message | asyncio.Future[Any] | None
+"""A message, a future of one, or None if there is no answer (Produce with acks=0)."""
+Handler = Callable[[Caller, RequestHeader, Any], Answer]
+
+
+class ListRule:
+    """The handler takes the whole request: it works in steps itself, or does little for an entry."""
+
+    def __init__(self, *, at_once: int = DECODED_AT_ONCE) -> None:
+        self.at_once = at_once
+        """A request with no more entries goes straight to its handler."""
+
+    async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
+        """Return the answer to a request with more entries."""
+        answer: Message | None = await result_of(handle(caller, header, request))
+        return answer
+
+
+class AtMost(ListRule):
+    """For requests that can't be divided, since they are checked, timed or applied as a whole."""
+
+    def __init__(self, count: int, *paths: str) -> None:
+        """`paths`: lists such as `topics.partitions`; the limit is for the topics, and for all their partitions."""
+        super().__init__(at_once=min(count, DECODED_AT_ONCE))
+        self.count = count
+        self.paths = paths
+
+    async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
+        for path in self.paths:
+            entries = [request]
+            for name in path.split("."):
+                entries = [entry for parent in entries for entry in getattr(parent, name) or ()]
+                if len(entries) > self.count:
+                    return self._refuse(caller, header, name, len(entries))
+        return await super().answer(handle, caller, header, request)
+
+    def _refuse(self, caller: Caller, header: RequestHeader, name: str, count: int) -> Message:
+        """Return an answer with the error; raises DecodeError if it has no field for one, as with a bad request."""
+        api = API[header.api_key]
+        message = f"{api.name} has {count} {name}, at most {self.count} are allowed: send fewer at once"
+        fields = {field.name for field in fields_in(api.response, header.api_version)}
+        if "error_code" not in fields:
+            raise DecodeError(message)
+        caller.listener.context.refusals.log_once("request refused", address=caller.address, reason=message)
+        error = {"error_code": ErrorCode.INVALID_REQUEST, "error_message": message}
+        return api.response(**{name: value for name, value in error.items() if name in fields})
+
+
+async def result_of(answer: Answer) -> Any:
+    return await answer if isinstance(answer, asyncio.Future) else answer

@@ -1,0 +1,58 @@
+"""Decode and encode messages with long lists in steps. Short ones, nearly all, never come here.
+
+A request is long if it has more entries than its API decodes at once (`list_rules`), and is refused above
+`ENTRIES_MAX`. Each item of each list is an entry, and so are each 256 bytes of a string.
+"""
+
+from functools import partial
+from typing import Final
+
+from api.kafka.context import Caller
+from api.kafka.lists.list_rule import Answer, Handler, ListRule
+from broker.access.quota_usage import quota_client
+from broker.steps import Pace
+from wire.answer_errors import error_codes
+from wire.codec import TooManyEntriesError
+from wire.codec_steps import decode_request_in_steps, encode_in_steps
+from wire.connection import DecodeError, RequestFrame, RequestHeader, frame_answer
+from wire.entry_counts import has_more_entries
+from wire.schema import Buffer, Message
+
+ENTRIES_MAX: Final = 100_000
+ENCODED_AT_ONCE: Final = 2_000
+
+
+async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, frame: RequestFrame) -> Message | None:
+    """Return the answer; raises DecodeError if the request is refused and its answer has no way to say so."""
+    header, pace = frame.header, Pace()
+    try:
+        request = await pace.finish(
+            decode_request_in_steps(frame.api.request, frame.body, header.api_version, ENTRIES_MAX)
+        )
+    except TooManyEntriesError:
+        raise DecodeError(
+            f"{frame.api.name} has more than {ENTRIES_MAX} entries in its lists: let the client send fewer at once"
+        ) from None
+    await pace.pause_if_due()
+    if caller.throttle.usage.is_active and not caller.identity.is_node:
+        handle = partial(_measured, handle)
+    return await rule.answer(handle, caller, header, request)
+
+
+def _measured(handle: Handler, caller: Caller, header: RequestHeader, request: Message) -> Answer:
+    """Handle a request or a part of it, at the expense of the client's quota of time."""
+    client = quota_client(caller.identity, header.client_id)
+    return caller.throttle.measure(client, header.api_key, 0, partial(handle, caller, header, request))
+
+
+def is_long_answer(answer: Message) -> bool:
+    return has_more_entries(answer, ENCODED_AT_ONCE)
+
+
+async def encode_long_answer(caller: Caller, header: RequestHeader, answer: Message) -> list[Buffer]:
+    """Return the frame of the answer, and count its errors."""
+    pace = Pace()
+    if codes := error_codes(answer):
+        caller.listener.context.node.counts.on_errors(header.api_key, codes)
+    buffers = await pace.finish(encode_in_steps(caller.throttle.announce(answer), header.api_version))
+    return frame_answer(header, buffers, is_flexible=answer.wire_versions.is_flexible(header.api_version))

@@ -1,0 +1,73 @@
+"""Bodies with too many items are refused before anything is written, and long answers have every item."""
+
+import pytest
+
+from api.http.protocol import json_guard, long_lists
+from api.http.reads import fetched_records
+from wire.record_batch import build_batch
+
+C = "/v3/clusters/-"
+RECORDS = f"{C}/topics/t/partitions/0/records"
+JSON, LINES, PACKED = "application/json", "application/x-ndjson", "application/msgpack"
+REFUSED = {
+    "documents": (RECORDS, JSON, b"{}" * 60_000, "at most 50000"),
+    "nesting": (RECORDS, JSON, b'{"value":{"type":"JSON","data":' + b"[" * 900_000, "nested too deeply"),
+    "lines": (RECORDS, LINES, b"1\n" * 400_000, "at most 50000"),
+    "records": ("/topics/t", JSON, b'{"records":[%b{}]}' % (b"{}," * 210_000), "200000 records and headers"),
+    "packed": (RECORDS, PACKED, b"\x81\xa7records\xdd" + (210_000).to_bytes(4) + b"\x80" * 210_000, "200000 records"),
+    "values": (f"{C}/topics", JSON, b'{"configs":[%b1]}' % (b"1," * 210_000), "more than 200000 values"),
+    "batches": (RECORDS, "application/vnd.kafka.recordbatch", build_batch([(None, b"", (), 0)]) * 2001, "2000 record"),
+}
+
+
+@pytest.mark.parametrize("name", REFUSED)
+async def test_too_many_items_are_refused(api, name):
+    path, kind, body, message = REFUSED[name]
+    await api.topic()
+    answer = await api("POST", path, data=body, headers={"Content-Type": kind})
+    assert (4, True) == (answer.status // 100, message in answer.body["message"]), answer
+    assert [] == api.cluster.records("t")
+
+
+async def test_what_records_hold_does_not_count(api):
+    await api.topic()
+    text = b"[%b{}]" % (b"{}," * 210_000)
+    assert (
+        200
+        == (
+            await api("POST", "/topics/t", data=b'{"records":[{"value":%b}]}' % text, headers={"Content-Type": JSON})
+        ).status
+    )
+    assert [text] == [record.value for record in api.cluster.records("t")]
+
+
+@pytest.mark.parametrize("size", [1, 3, 7, 20, 1000])
+async def test_lines_are_the_same_wherever_they_are_cut(monkeypatch, size):
+    monkeypatch.setattr(json_guard, "LINES_BYTES", size)
+    documents = [b"12", b'{"a":\n[1,\n2]}', b'"x\\n"', b"345", b"{}", b"true"]
+    found = await json_guard.decode_lines(b'12\n{"a":\n[1,\n2]}\n"x\\n" 345 {}true\n', count_max=10)
+    assert documents == list(map(bytes, found))
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+@pytest.mark.parametrize("size", [1, 1500])
+async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encoding, size):
+    await api.topic(partitions=6)
+    whole = await api("GET", f"{C}/topics/t/partitions")
+    monkeypatch.setattr(long_lists, "WHOLE_BYTES_MAX", size)
+    monkeypatch.setattr(long_lists, "CHUNK_BYTES", size)
+    chunked = await api("GET", f"{C}/topics/t/partitions", headers={"Accept-Encoding": encoding})
+    assert (whole.body, "chunked") == (chunked.body, chunked.headers["Transfer-Encoding"])
+
+
+async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
+    monkeypatch.setattr(fetched_records, "ANSWER_WEIGHT_MAX", 100)
+    await api.topic()
+    values = [f"{number:100}" for number in range(3000)]
+    await api("POST", "/topics/t", json={"records": [{"value": value} for value in values]})
+    read, answers = [], 0
+    while len(read) < len(values):
+        body = (await api.fetch(query=f"offset={len(read)}&format=json")).body
+        read, answers = read + [record["value"]["data"] for record in body["records"]], answers + 1
+        assert len(read) == body["next_offset"]
+    assert (values, True) == (read, answers > 3)

@@ -1,0 +1,51 @@
+"""Find out whether a message has many entries in its lists, at a small part of the cost of encoding it.
+
+A function for each message is compiled on first use, since it runs for every answer. Lists of numbers do not count.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from wire.schema import Array, Fixed, Message, Nested, fields_of
+from wire.source import Source
+
+Check = Callable[[Message, int], bool]
+
+_CHECKS: Final[dict[type[Message], Check]] = {}
+
+
+def has_more_entries(message: Message, count: int) -> bool:
+    """Return whether the lists of the message, at any depth, have more than `count` entries in all."""
+    check = _CHECKS.get(type(message)) or _compile(type(message))
+    return check(message, count)
+
+
+def _compile(message: type[Message]) -> Check:
+    source = Source()
+    _write(source, message, "message")
+    source.line("return False")
+    check: Check = source.compile_function("check(message, left)", title=f"entries of {message.__name__}")
+    _CHECKS[message] = check
+    return check
+
+
+def _write(source: Source, message: type[Message], expression: str) -> None:
+    """Write the lines that count the lists of one struct and of those inside them."""
+    for name, kind in _lists_of(message):
+        entries = source.local(name)
+        with source.block(f"if {entries} := {expression}.{name}"):
+            source.line(f"left -= len({entries})")
+            with source.block("if left < 0"):
+                source.line("return True")
+            if isinstance(kind.element, Nested) and _lists_of(kind.element.message):
+                one = source.local("one")
+                with source.block(f"for {one} in {entries}"):
+                    _write(source, kind.element.message, one)
+
+
+def _lists_of(message: type[Message]) -> list[tuple[str, Array]]:
+    return [
+        (field.name, field.kind)
+        for field in fields_of(message)
+        if isinstance(field.kind, Array) and not isinstance(field.kind.element, Fixed)
+    ]
