@@ -102,12 +102,16 @@ class Cluster:
     def kill(self) -> None:
         self.signal(signal.SIGKILL)
 
-    def start_node_alone(self) -> float:
-        """Start the only node without `kraft`; returns the seconds from spawn to `/readyz` 200."""
+    def start_node_alone(self, script: Path | None = None) -> float:
+        """Start the only node without `kraft`; returns the seconds from spawn to `/readyz` 200.
+
+        `script`: what runs the node, instead of `kraft_bundle.server`.
+        """
         assert self._count == 1
         directory = self.directory / "node-1"
         port = http_port(directory / "server.properties")
-        arguments = [sys.executable, "-P", "-m", "kraft_bundle.server", "-c", str(directory / "server.properties")]
+        entry = ["-m", "kraft_bundle.server"] if script is None else [str(script)]
+        arguments = [sys.executable, "-P", *entry, "-c", str(directory / "server.properties")]
         began_s = time.perf_counter()
         with (directory / "kraft.log").open("ab") as log:
             process = subprocess.Popen(

@@ -1,0 +1,150 @@
+"""The worst requests of each HTTP route, made from its declaration, and bodies that are hard for the guards."""
+
+import gzip
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from types import UnionType
+from typing import Any, Final, NamedTuple, get_args
+
+import msgspec
+from msgspec import inspect
+
+from api.http.routes import routes
+from api.http.routing.route import Content, Route, by_media_type
+from scripts.bench.bounds.kafka_cases import WIDE
+from wire.record_batch import build_batch
+
+C: Final = "/v3/clusters/-"
+BODY_BYTES: Final = 16_000_000
+COUNT: Final = 10_000
+"""For a list that declares no limit."""
+PARTS: Final = {"cluster_id": "-", "topic": WIDE, "group": WIDE, "broker_id": "1", "config": "retention.ms"}
+VALUES: Final[dict[str, Any]] = {
+    **dict.fromkeys(("topic", "topic_name", "topics"), WIDE),
+    "resource_type": "TOPIC",
+    "pattern_type": "LITERAL",
+    "principal": "User:other",
+    "host": "*",
+    "operation": "READ",
+    "permission": "ALLOW",
+    "replicas": 1,
+    "broker_ids": 1,
+    "offset": 0,
+}
+
+
+class HttpCase(NamedTuple):
+    name: str
+    method: str
+    path: str
+    body: Callable[[], bytes] = bytes
+    headers: Mapping[str, str] = {}
+
+
+def lists_of(content: Content | None) -> dict[tuple[str, ...], inspect.ListType]:
+    """Return the lists of a body or an answer, by the names that lead to them."""
+    kinds = by_media_type(content).values()
+    members = [one for kind in kinds for one in (get_args(kind) if isinstance(kind, UnionType) else [kind])]
+    return {path: found for member in members for path, found in _lists(inspect.type_info(member), ())}
+
+
+def _lists(kind: inspect.Type, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], inspect.ListType]]:
+    match kind:
+        case inspect.Metadata():
+            yield from _lists(kind.type, path)
+        case inspect.UnionType():
+            for member in kind.types:
+                yield from _lists(member, path)
+        case inspect.ListType():
+            yield path, kind
+            yield from _lists(kind.item_type, path)
+        case inspect.StructType():
+            for field in kind.fields:
+                yield from _lists(field.type, (*path, field.encode_name))
+
+
+def http_cases() -> Iterator[HttpCase]:
+    for route in routes():
+        name = f"{route.method} {route.path.replace('/v3/clusters/{cluster_id}', 'C')}"
+        path = re.sub(r"\{(\w+)\}", lambda part: PARTS.get(part[1], "0"), route.path)
+        for names, found in (lists := lists_of(route.body)).items():
+            count, where = found.max_length or COUNT, ".".join(names)
+            yield HttpCase(f"{name}: {count:,} {where}", route.method, path, partial(_full, route, lists, names, count))
+            yield HttpCase(f"{name}: 16 MB of {where}", route.method, path, partial(_overfull, lists, names))
+        if route.method == "GET" and not route.is_stream and any(map(lists_of, route.answers.values())):
+            yield HttpCase(name, "GET", path + "?timeout=0" * route.changes_state)
+    yield from _hard_bodies()
+
+
+def _item(kind: inspect.Type, name: str, number: int) -> Any:
+    if name in VALUES:
+        return VALUES[name]
+    match kind:
+        case inspect.Metadata():
+            return _item(kind.type, name, number)
+        case inspect.StructType():
+            named = [one for one in kind.fields if one.required or one.name.startswith("partition")]
+            return {one.encode_name: _any_item(one.type, one.encode_name, number) for one in named}
+        case inspect.StrType():
+            return f"n{number}"
+        case inspect.DictType():
+            return {}
+    return number
+
+
+def _any_item(kind: inspect.Type, name: str, number: int) -> Any:
+    return [_item(kind.item_type, name, number)] if isinstance(kind, inspect.ListType) else _item(kind, name, number)
+
+
+def _nested(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...], inner: Any) -> Any:
+    for depth in reversed(range(len(names))):
+        inner = {names[depth]: inner}
+        if (outer := lists.get(names[:depth])) is not None:
+            inner = [_item(outer.item_type, "", 0) | inner]
+    return inner
+
+
+def _full(route: Route, lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...], count: int) -> bytes:
+    items = [_item(lists[names].item_type, names[-1], number) for number in range(count)]
+    beside = {name: value for name, value in route.example.items() if name in {"atomic", "to", "topic_name"}}
+    return json.dumps(beside | _nested(lists, names, items)).encode()
+
+
+def _overfull(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...]) -> bytes:
+    item = msgspec.json.encode(_item(lists[names].item_type, names[-1], 0))
+    items = (item + b",") * (BODY_BYTES // (len(item) + 1)) + item
+    return msgspec.json.encode(_nested(lists, names, msgspec.Raw(b"[%b]" % items)))
+
+
+def _hard_bodies() -> Iterator[HttpCase]:
+    value, n = b'{"value":{"type":"JSON","data":%b}}', BODY_BYTES
+    as_gzip, batch = {"Content-Encoding": "gzip"}, bytes(build_batch([(None, b"", (), 0)]))
+    lines, packed = {"Content-Type": "application/x-ndjson"}, {"Content-Type": "application/msgpack"}
+    batches = {"Content-Type": "application/vnd.kafka.recordbatch"}
+    bodies: list[tuple[str, Callable[[], bytes], Mapping[str, str]]] = [
+        ("50,000 documents", lambda: value % (b'"%b"' % (b"x" * 280)) * 50_000, {}),
+        ("too many documents", lambda: b"{}" * (n // 2), {}),
+        ("deep nesting", lambda: value % (b"[" * (n // 2) + b"]" * (n // 2)), {}),
+        ("long numbers", lambda: value % (b"[%b1]" % ((b"7" * 1000 + b",") * (n // 1001))), {}),
+        ("a repeated field", lambda: b"{%b}" % b",".join([b'"key":null'] * (n // 11)), {}),
+        ("gzip members", lambda: gzip.compress(b"") * (n // 200), as_gzip),
+        ("gzip of white space", lambda: gzip.compress(b" " * n + b"{}"), as_gzip),
+        ("50,000 lines", lambda: b'"%b"\n' % (b"x" * 300) * 50_000, lines),
+        ("too many lines", lambda: b"1\n" * (n // 2), lines),
+        ("too many values in a line", lambda: b"1 " * (n // 2), lines),
+        ("50,000 packed records", lambda: msgspec.msgpack.encode({"records": [{"value": "x" * 300}] * 50_000}), packed),
+        ("too many packed records", lambda: b"\x81\xa7records\xdd" + n.to_bytes(4) + b"\x80" * n, packed),
+        ("2,000 batches", lambda: batch * 2_000, batches),
+        ("too many batches", lambda: batch * (n // len(batch)), batches),
+    ]
+    path = f"{C}/topics/n0/partitions/0/records"
+    for name, body, headers in bodies:
+        yield HttpCase(f"POST records: {name}", "POST", path, body, headers)
+    tiny = partial(build_batch, [(None, b"", (), 0)] * 100_000)
+    path = f"{C}/topics/n1/partitions/0/records"
+    yield HttpCase("POST records: 100,000 in a batch", "POST", path, lambda: bytes(tiny()), batches)
+    yield HttpCase("GET records: from the middle of that batch", "GET", f"{path}?offset=50000")
+    wait = f"{C}/topics/{WIDE}/partitions/-/records:consume?timeout=1000"
+    yield HttpCase("POST records:consume: a wait for all partitions", "POST", wait, lambda: b"{}")
