@@ -187,15 +187,23 @@ class PartitionLog(LogState):
     # ---- reading
 
     def read(
-        self, offset: int, *, max_bytes: int, upper_offset: int, at_least_one: bool = True, check_crc: bool = True
+        self,
+        offset: int,
+        *,
+        max_bytes: int,
+        upper_offset: int,
+        at_least_one: bool = True,
+        check_crc: bool = True,
+        skips_empty: bool = False,
     ) -> LogSlice:
         """Return about `max_bytes` of whole batches, from the one that holds `offset`, below `upper_offset`.
 
         The first batch may begin below `offset`, and may exceed `max_bytes` if `at_least_one`. `check_crc` costs 1 us
-        per 16 KiB; without it the client must check. Raises OffsetOutOfRangeError with both bounds, and
-        DamagedRangeError with the next intact offset.
+        per 16 KiB; without it the client must check. `skips_empty`, for consumers: leave out the batches that
+        compaction has emptied. Raises OffsetOutOfRangeError with both bounds, and DamagedRangeError with the next
+        intact offset.
         """
-        return read_slice(self, ReadRequest(offset, max_bytes, upper_offset, at_least_one, check_crc))
+        return read_slice(self, ReadRequest(offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty))
 
     def offset_for_timestamp(self, timestamp_ms: int, *, upper_offset: int) -> TimestampOffset | None:
         """Find the first record at or after `timestamp_ms` below `upper_offset` (ListOffsets)."""

@@ -220,7 +220,12 @@ class Replica(ReplicaRole):
             raise refused if offset < log.log_start_offset else self._context.as_client_error(refused, self.name)
         upper_offset = log.readable_end_offset(committed_only=committed_only)
         return self._read(
-            offset, max_bytes, upper_offset=upper_offset, at_least_one=at_least_one, lists_aborted=committed_only
+            offset,
+            max_bytes,
+            upper_offset=upper_offset,
+            at_least_one=at_least_one,
+            lists_aborted=committed_only,
+            skips_empty=True,
         )
 
     def fetch_as_follower(
@@ -302,6 +307,7 @@ class Replica(ReplicaRole):
         at_least_one: bool,
         check_crc: bool = True,
         lists_aborted: bool = False,
+        skips_empty: bool = False,
     ) -> Fetched:
         log = self.log
         self.counts.fetches += 1
@@ -309,7 +315,12 @@ class Replica(ReplicaRole):
             return self._empty(offset)
         try:
             found = log.read(
-                offset, max_bytes=max_bytes, upper_offset=upper_offset, at_least_one=at_least_one, check_crc=check_crc
+                offset,
+                max_bytes=max_bytes,
+                upper_offset=upper_offset,
+                at_least_one=at_least_one,
+                check_crc=check_crc,
+                skips_empty=skips_empty,
             )
             aborted = log.aborted_transactions(offset, found.next_offset) if lists_aborted else ()
         except RefusedError as refused:

@@ -4,6 +4,10 @@ A read finds the segment and the position of an offset, makes one pread of bound
 batches in order. Positions where reads ended are remembered, so that sequential reads need no index. For those the disk
 also fetches the next bytes in advance: the loop that reads also appends, and must not wait for the disk.
 Raises OffsetOutOfRangeError outside the log, and DamagedRangeError with the next intact offset.
+
+Compaction leaves batches without records, which followers need (S13). Consumers do not get them: kafka-go never moves
+past an answer of only such batches, and takes the third of a row for a record. One that ends the log is the exception,
+since a consumer reaches the end only through it.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ from logstore.log.damage import mark_damaged, note_damage, note_missing_end
 from logstore.log.epoch_repair import has_known_epoch, repair_epochs
 from logstore.log_answers import DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from logstore.segments.batch_walk import BASE_OFFSET_BYTES, BATCH_LENGTH_MIN, LENGTH_END, BatchHead, BrokenBatchError
-from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch
+from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -36,6 +40,8 @@ READ_AHEAD_MIN: Final = 128 << 10
 """Bytes closer to the end were written recently, and are in memory."""
 READ_AHEAD_MAX: Final = 2 << 20
 """The greatest read-ahead; it is wasted if the reader stops."""
+SKIP_BYTES: Final = 64 << 10
+"""A consumer's read passes batches without records in steps of this size, however little it asks for."""
 
 
 class ReadRequest(NamedTuple):
@@ -46,10 +52,23 @@ class ReadRequest(NamedTuple):
     upper_offset: int
     at_least_one: bool
     check_crc: bool
+    skips_empty: bool
 
 
 def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
     """Return whole batches from the one that holds the offset; raises OffsetOutOfRangeError or DamagedRangeError."""
+    found = _read_once(log, request)
+    if found.data or not request.skips_empty:
+        return found
+    offset = request.offset
+    while not found.data and offset < found.next_offset:
+        offset = found.next_offset
+        found = _read_once(log, request._replace(offset=offset, max_bytes=SKIP_BYTES, at_least_one=True))
+    return _read_once(log, request._replace(offset=found.base_offset)) if found.data else found
+
+
+def _read_once(log: LogState, request: ReadRequest) -> LogSlice:
+    """Read from the first segment that has a batch at or after the offset."""
     offset = request.offset
     upper_offset = min(request.upper_offset, log.log_end_offset)
     if not log.log_start_offset <= offset <= log.log_end_offset:
@@ -93,21 +112,32 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
         ahead_bytes = min(max(data_bytes, READ_AHEAD_MIN), READ_AHEAD_MAX, end - position - data_bytes)
         segment.read_ahead(ahead_bytes, position + data_bytes)
     data = segment.read_at(data_bytes, position)
-    size_bytes, next_offset, epoch = _measure_batches(data, position, end, request, segment=segment)
+    size_bytes, next_offset, epoch, has_empty = _measure_batches(data, position, end, request, segment=segment)
     if size_bytes == 0 and request.at_least_one:
         first_bytes = _announced_bytes(data)
         if first_bytes > len(data):
             data = segment.read_at(first_bytes, position)
             if len(data) < first_bytes:
                 raise BrokenBatchError(position, f"{len(data)} bytes of a batch of {first_bytes} can be read")
-            size_bytes, next_offset, epoch = _measure_batches(data, position, end, request, segment=segment)
+            size_bytes, next_offset, epoch, has_empty = _measure_batches(data, position, end, request, segment=segment)
     if size_bytes == 0 or (size_bytes > max_bytes and not request.at_least_one):
         return LogSlice(b"", offset, offset)
     if epoch is None or not has_known_epoch(log, epoch, offset, next_offset):
         data = repair_epochs(log, segment, data, position=position, size_bytes=size_bytes)
     _remember_position(log, next_offset, segment, position + size_bytes)
-    base_offset = int.from_bytes(data[:8], "big")
+    if has_empty and request.skips_empty:
+        data = _without_empty_batches(memoryview(data)[:size_bytes], log.log_end_offset)
+        size_bytes = len(data)
+    base_offset = int.from_bytes(data[:8], "big") if data else offset
     return LogSlice(data if size_bytes == len(data) else memoryview(data)[:size_bytes], base_offset, next_offset)
+
+
+def _without_empty_batches(data: memoryview, log_end_offset: int) -> bytes:
+    return b"".join(
+        batch.buffer
+        for batch in iterate_batches(data)
+        if batch.size_bytes > HEADER_BYTES or batch.next_offset == log_end_offset
+    )
 
 
 def _intact_end(segment: Segment, position: int) -> int:
@@ -151,16 +181,16 @@ def _remember_position(log: LogState, next_offset: int, segment: Segment, positi
 
 def _measure_batches(
     data: bytes, position: int, end: int, request: ReadRequest, *, segment: Segment
-) -> tuple[int, int, int | None]:
-    """(bytes, next offset, leader epoch) of the whole batches in `data` that end below the upper offset.
+) -> tuple[int, int, int | None, bool]:
+    """Measure the whole batches in `data` that end below the upper offset; raises BrokenBatchError.
 
-    The epoch is None unless all have the same. Raises BrokenBatchError.
+    Returns their bytes, the next offset, their leader epoch if all have the same, and whether one has no records.
     """
     offset, upper_offset = request.offset, request.upper_offset
     check_crc, holes, end_offset = request.check_crc, segment.may_have_holes, segment.next_offset
     at = last_at = 0
     expected, is_after_hole = offset, False
-    last_epoch, has_one_epoch = 0, True
+    last_epoch, has_one_epoch, has_empty = 0, True, False
     data_bytes = len(data)
     unpack, view = _PREFIX.unpack_from, memoryview(data)
     while at + HEADER_BYTES <= data_bytes:
@@ -184,6 +214,7 @@ def _measure_batches(
         if epoch != last_epoch:
             last_epoch, has_one_epoch = epoch, at == 0
         last_at, is_after_hole = at, base_offset > expected
+        has_empty = has_empty or size_bytes == HEADER_BYTES
         at += size_bytes
         expected = next_offset
     if is_after_hole and position + at < end:
@@ -194,7 +225,7 @@ def _measure_batches(
             raise BrokenBatchError(
                 position + last_at, f"offsets up to {expected - 1}, and the next batch begins before"
             )
-    return at, expected, last_epoch if has_one_epoch else None
+    return at, expected, last_epoch if has_one_epoch else None, has_empty
 
 
 def _announced_bytes(data: bytes) -> int:

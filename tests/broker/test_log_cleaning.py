@@ -43,6 +43,9 @@ async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path
         assert {b"k0": b"v57", b"k1": b"v58", b"k2": b"v59"} == {key: value for _, key, value in found}
         assert len(found) < 25
         assert all(b"v%d" % offset == value for offset, _, value in found)
+        stored = replica.log.read(0, max_bytes=1, upper_offset=60)
+        fetched = await replica.fetch(0, max_bytes=1)
+        assert [0, 1] == [next(iterate_batches(one.data)).record_count for one in (stored, fetched.slice)]
     async with cluster.running(1, "log.cleaner.enable=false") as node:
         replica = await leader_on(await ready(node), topic_id)
         assert 60 == replica.high_watermark
