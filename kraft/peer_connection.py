@@ -25,7 +25,7 @@ from kraft.peer_frames import (
     decode_body,
     encode_frame,
 )
-from kraft.unsent_bytes import unsent_bytes
+from kraft.unsent_bytes import can_send, unsent_bytes
 
 HELLO_TIMEOUT_S: Final = 5.0
 # With more unsent bytes than this a peer gets no more entries.
@@ -125,7 +125,7 @@ class PeerConnection(asyncio.Protocol):
 
     def send(self, frame: bytes | bytearray) -> None:
         """Queue whole frames; closes the connection if the peer reads too slowly."""
-        if self.closed or self._transport is None:
+        if self.closed or self._transport is None or not can_send(self._transport):
             return
         self._transport.write(frame)
         if self.queued_bytes > MAX_QUEUED_BYTES:

@@ -1,7 +1,8 @@
-"""Count the unsent bytes of an asyncio transport, with and without TLS.
+"""Count the unsent bytes of an asyncio transport, and see whether it still sends, with and without TLS.
 
-With TLS `get_write_buffer_size` does not count the encrypted bytes, which wait in the transport below, a private
-attribute of asyncio. `tests/kraft/test_unsent_bytes.py` checks that attribute.
+With TLS the encrypted bytes wait in the transport below, a private attribute of asyncio. `get_write_buffer_size` does
+not count them, and `is_closing` is late when that transport fails. `tests/kraft/test_unsent_bytes.py` checks the
+attribute.
 """
 
 import asyncio
@@ -13,8 +14,19 @@ import termios
 def unsent_bytes(transport: asyncio.WriteTransport) -> int:
     """Written bytes that the kernel has not accepted yet, in all layers of the transport."""
     unsent = transport.get_write_buffer_size()
-    beneath = getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
-    return unsent if beneath is None else unsent + int(beneath.get_write_buffer_size())
+    beneath = _transport_beneath(transport)
+    return unsent if beneath is None else unsent + beneath.get_write_buffer_size()
+
+
+def can_send(transport: asyncio.WriteTransport) -> bool:
+    """False as soon as a write has failed. `connection_lost` comes later, and asyncio logs each write until then."""
+    beneath = _transport_beneath(transport)
+    return not transport.is_closing() and not (beneath is not None and beneath.is_closing())
+
+
+def _transport_beneath(transport: asyncio.WriteTransport) -> asyncio.WriteTransport | None:
+    beneath: asyncio.WriteTransport | None = getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
+    return beneath
 
 
 def unacknowledged_bytes(transport: asyncio.BaseTransport) -> int:

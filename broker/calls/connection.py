@@ -9,6 +9,7 @@ import msgspec
 from broker.calls.messages import FRAME_BYTES_MAX, Reply, Request, frame
 from broker.event_log import logger
 from kraft.peer_connection import watch_for_dead_peer
+from kraft.unsent_bytes import can_send
 from wire.frames import FrameLengthError, Frames, ReceiveBuffers
 
 Received = TypeVar("Received", Request, Reply)
@@ -36,7 +37,7 @@ class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
             watch_for_dead_peer(sock)
 
     def send(self, message: Request | Reply) -> None:
-        if not self._transport.is_closing():
+        if can_send(self._transport):
             self._transport.write(frame(message))
 
     def close(self) -> None:

@@ -40,6 +40,15 @@ def asking(port: int, tls: ssl.SSLContext | None, request: bytes) -> Iterator[so
             yield sock
 
 
+def send_and_leave(sock: socket.socket, data: bytes) -> None:
+    """Send the end of a request and close. To be used on the node's loop, so that no answer comes between."""
+    sock.settimeout(0)
+    with contextlib.suppress(OSError):
+        sock.recv(1)  # takes the tickets of TLS: a socket with unread bytes would reset before its request is read
+    sock.sendall(data)
+    sock.close()
+
+
 def read_slowly(port: int, tls: ssl.SSLContext | None, request: bytes, *, wanted_bytes: int, slow_s: float) -> int:
     """20 kB/s for a while, then all at once; the bytes that came before the other end closed the connection."""
     received, slow_until_s = 0, time.monotonic() + slow_s

@@ -17,6 +17,7 @@ from api.http.metrics.transaction_series import transaction_families
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import negotiate
 from api.http.protocol.replies import accepts_gzip, gzip_stream
+from api.http.protocol.sending import check_connected
 from api.http.routing.context import context_of
 
 _FORMATS: Final = {form.value.partition(";")[0]: form for form in Format}
@@ -64,6 +65,7 @@ async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[b
     await answer.prepare(request)
     if request.method != "HEAD":
         for block in filter(None, blocks):
+            check_connected(request)
             await answer.write(block)
             await turns.pause_if_due()
     await answer.write_eof()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kraft.unsent_bytes import unacknowledged_bytes, unsent_bytes
+from kraft.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 
 if TYPE_CHECKING:
     import asyncio
@@ -38,8 +38,15 @@ async def send(request: web.Request, response: web.Response) -> None:
         response.body = None
         with memoryview(body) as pieces:
             for start in range(0, len(body), PIECE_BYTES):
+                check_connected(request)
                 await response.write(pieces[start : start + PIECE_BYTES])
     await response.write_eof()
+
+
+def check_connected(request: web.Request) -> None:
+    """Raise ConnectionError if the client has left; over TLS aiohttp sees that only at the loop's next turn."""
+    if request.transport is None or not can_send(request.transport):
+        raise ConnectionResetError("the client has closed the connection")
 
 
 class UnsentAnswers:

@@ -19,6 +19,7 @@ from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
+from api.http.protocol.sending import check_connected
 from api.http.reads.fetched_records import (
     Form,
     RecordRuns,
@@ -246,11 +247,11 @@ class RecordStream:
         assert self._options.wanted is not None
         held = request_bytes()
         held.set_answer(len(batches.data))
-        self._check_connected()
+        check_connected(self._request)
         hits = await self._request.app[SEARCH_TURNS].search(batches.data, self._options.wanted)
-        self._check_connected()
+        check_connected(self._request)
         for batch in hits:
-            self._check_connected()
+            check_connected(self._request)
             await self._send_piece(Piece(at, batches._replace(data=batch.buffer, next_offset=batch.next_offset)))
         held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset
@@ -311,7 +312,7 @@ class RecordStream:
         while pause_ms:
             await self._context.poll(asyncio.sleep(min(pause_ms / 1000, QUOTA_LOOK_S)))
             self._check_draining()
-            self._check_connected()
+            check_connected(self._request)
             if self._now_s() - self._sent_s >= HEARTBEAT_S:
                 self._sent_s = self._now_s()
                 await self._answer.write(self._format.heartbeat(self._position))
@@ -320,11 +321,6 @@ class RecordStream:
     def _check_draining(self) -> None:
         if self._context.is_draining:
             raise _EndedError(DRAINING)
-
-    def _check_connected(self) -> None:
-        transport = self._request.transport
-        if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client has left its stream")
 
 
 async def _finish(writing: asyncio.Future[None]) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.kafka.flow.bytes_in_flight import BytesInFlight
-from kraft.unsent_bytes import unacknowledged_bytes, unsent_bytes
+from kraft.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 from wire.schema import Buffer
 
 PIECE_BYTES: Final = 64 * 1024
@@ -151,7 +151,7 @@ class OutgoingAnswers:
     def _feed(self) -> None:
         """Pass pieces to the transport until its buffer holds something."""
         queue = self._queue
-        while queue and not self._is_paused:
+        while queue and not self._is_paused and can_send(self._transport):
             first, start = queue[0], self._sent_of_first
             end = start + PIECE_BYTES
             if end < len(first):

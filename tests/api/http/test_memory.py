@@ -8,7 +8,7 @@ import pytest
 from api.http.listener import HttpListener
 from api.http.protocol import sending
 from tests.api.http.conftest import quick
-from tests.api.slow_reader import asking, client_tls, read_slowly, server_tls
+from tests.api.slow_reader import asking, client_tls, read_slowly, send_and_leave, server_tls
 from tests.clusters import until
 
 RECORDS = "/v3/clusters/-/topics/t/partitions/0/records"
@@ -38,6 +38,16 @@ async def filled(api, megabytes: int) -> None:
     await api.topic()
     for _ in range(megabytes):
         assert 200 == (await api("POST", f"{RECORDS}", data=b"x" * 1_000_000, headers=OCTETS)).status
+
+
+async def test_a_client_that_leaves_during_a_large_answer_causes_no_warning(api, cluster, listener, tls, caplog):
+    await filled(api, 3)
+    with contextlib.ExitStack() as stack:
+        sock = await asyncio.to_thread(stack.enter_context, asking(listener.port, tls, fetching()[:-1]))
+        await until(lambda: listener.connections)
+        send_and_leave(sock, fetching()[-1:])
+    await until(lambda: not listener.connections and not cluster.context(1).in_flight.held_bytes)
+    assert [] == [record.message for record in caplog.records if record.name == "asyncio"]
 
 
 class TestSlowReader:

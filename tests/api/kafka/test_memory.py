@@ -15,7 +15,7 @@ from broker.replication.replica import Replica
 from logstore.storage import PosixStorage
 from tests.api.kafka.messages import fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import RawClient
-from tests.api.slow_reader import WINDOW_BYTES, asking, read_slowly
+from tests.api.slow_reader import WINDOW_BYTES, asking, read_slowly, send_and_leave
 from tests.clusters import until
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
@@ -48,6 +48,20 @@ async def test_answers_that_clients_have_read_do_not_count(cluster, listener, tl
         data = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))
         assert 900_000 < len(data.records)
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
+
+
+async def test_a_consumer_that_leaves_during_a_large_answer_causes_no_warning(cluster, listener, tls, caplog):
+    """asyncio logs every write to a socket that has failed, from the fifth on."""
+    topic = await filled(cluster, batches=2)
+    request = request_of(ApiKey.FETCH, fetch(topic.topic_id, partition_max_bytes=6 * MIB))
+    with contextlib.ExitStack() as stack:
+        sock = await asyncio.to_thread(stack.enter_context, asking(listener.port, tls, request[:-1]))
+        await until(lambda: listener.connections)
+        send_and_leave(sock, request[-1:])
+    await until(lambda: not listener.connections)
+    assert 1 == cluster.nodes[0].node.replica(topic.topic_id, 0).counts.fetches
+    assert [] == [record.message for record in caplog.records if record.name == "asyncio"]
+    assert 0 == cluster.context.bytes_in_flight.held_bytes
 
 
 class TestSlowReader:
