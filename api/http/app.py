@@ -2,7 +2,7 @@
 
 The middleware answers errors as JSON with a code and a message (404 and 405 too), logs bugs and answers them with 500,
 compresses answers if the client accepts that, and releases the request's bytes in flight once the answer is sent.
-Invariants: a failure is never answered with 200, bad input never with 500.
+Invariants: a failure is never answered with 200, except to an `EventSource`; bad input never with 500.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import add_routes
+from api.http.streams.reconnection import try_again_reply
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
 from api.http.streams.tails import TAILS, Tails
 from broker.errors import OutcomeUnknownError
@@ -129,7 +130,8 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
     if isinstance(error, StaleRouteError) and is_forwarded(request):
         error.details["stale_route"] = True
     quiet_challenge(request, error)
-    return error_reply(error)
+    reply = try_again_reply(request, error)
+    return error_reply(error) if reply is None else reply
 
 
 def _as_api_error(request: web.Request, failure: Exception) -> ApiError:

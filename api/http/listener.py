@@ -16,6 +16,7 @@ from aiohttp import EMPTY_PAYLOAD, web
 from api.batch_checks import BatchSample
 from api.connection_count import ConnectionCount
 from api.http.protocol.errors import BAD_REQUEST, THROTTLED, ApiError
+from api.http.protocol.media import EVENT_STREAM
 from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
@@ -32,14 +33,47 @@ HEADER_BYTES_MAX: Final = 65 * 1024
 """Of one header. A token may have 64 KiB, since providers list all groups of its user in it."""
 HEAD_BYTES_MAX: Final = 256 * 1024
 """Of a request head that is still incomplete."""
+SURPLUS_WAIT_S: Final = 0.5
+SURPLUS_WAITING_MAX: Final = 128
 
 _log: Final = logger(api="http")
+
+
+class _SurplusConnection:
+    """A connection beyond the limits. It waits a moment for its request, which decides how it is refused."""
+
+    def __init__(self, transport: asyncio.Transport, waiting: set[asyncio.Transport]) -> None:
+        self._transport = transport
+        self._waiting = waiting
+        self._timer = asyncio.get_running_loop().call_later(SURPLUS_WAIT_S, self.refuse, b"")
+        waiting.add(transport)
+        if len(waiting) > SURPLUS_WAITING_MAX:
+            self.refuse(b"")
+
+    def refuse(self, request: bytes) -> None:
+        """Close the connection. An `EventSource` gets no answer: it tries again then, but never after a 429."""
+        self._timer.cancel()
+        self._waiting.discard(self._transport)
+        if not self._transport.is_closing():
+            if f"\naccept: {EVENT_STREAM}".encode() not in request.lower():
+                self._transport.write(_TOO_MANY)
+            self._transport.close()
 
 
 class GuardedConnection(web.RequestHandler):
     """aiohttp's connection, with a deadline for request heads, and JSON answers to invalid HTTP."""
 
-    __slots__ = ("_address", "_context", "_count", "_head_bytes", "_head_timer", "_payload", "_unsent", "batch_sample")
+    __slots__ = (
+        "_address",
+        "_context",
+        "_count",
+        "_head_bytes",
+        "_head_timer",
+        "_payload",
+        "_surplus",
+        "_unsent",
+        "batch_sample",
+    )
 
     def __init__(self, server: web.Server, *, count: ConnectionCount, context: Context, **options: Any) -> None:
         super().__init__(server, **options)
@@ -50,6 +84,7 @@ class GuardedConnection(web.RequestHandler):
         self._head_bytes = 0
         self._address: str | None = None
         self._payload: Any = None
+        self._surplus: _SurplusConnection | None = None
         self.batch_sample = BatchSample()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -58,8 +93,7 @@ class GuardedConnection(web.RequestHandler):
         address = str(peer[0]) if peer else "unknown"
         if not self._count.add(address):
             self._force_close = True
-            transport.write(_TOO_MANY)
-            transport.close()
+            self._surplus = _SurplusConnection(transport, self._context.surplus_connections)
             return
         self._address = address
         super().connection_made(transport)
@@ -69,6 +103,8 @@ class GuardedConnection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._head_arrived()
+        if self._surplus is not None:
+            self._surplus.refuse(b"")
         if self._address is not None:
             self._count.remove(self._address)
             self._address = None
@@ -88,6 +124,8 @@ class GuardedConnection(web.RequestHandler):
             self._unsent.check_progress(now_s)
 
     def data_received(self, data: bytes) -> None:
+        if self._surplus is not None:
+            self._surplus.refuse(data)
         if self._address is None:
             return
         before = self._request_count

@@ -61,6 +61,8 @@ class Outcome(enum.StrEnum):
     """Written earlier by the same idempotent produce; the offset is no longer known (S13)."""
 
 
+PASSING_STATUSES: Final = (429, 503, 507)
+"""The same request may succeed later."""
 MESSAGE_CHARACTERS_MAX: Final = 2000
 """A message may quote the request, which can be far longer."""
 
@@ -85,7 +87,7 @@ class ApiError(Exception):
         self.outcome = outcome
         self.headers = headers or {}
         self.details = details or {}
-        if status in (429, 503, 507):
+        if status in PASSING_STATUSES:
             self.headers.setdefault("Retry-After", str(RETRY_AFTER_S))
 
     def body(self) -> dict[str, Any]:

@@ -184,7 +184,7 @@ def _streams() -> list[Route]:
             query=stream.StreamQuery,
             example={"offset": "earliest", "timeout": 0},
             headers={
-                stream.LAST_EVENT_ID: "The `id` of the last event that the client has: the stream continues there."
+                events.LAST_EVENT_ID: "The `id` of the last event that the client has: the stream continues there."
             },
             answers={200: {EVENT_STREAM: _STREAM, NDJSON: _STREAM}},
             errors={416: _READ_ERRORS[416]},

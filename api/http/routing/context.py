@@ -41,6 +41,8 @@ class Context:
         self.is_draining = False
         self.listeners = 0
         """The number of listeners that serve the application; the last one to stop closes it."""
+        self.surplus_connections: set[asyncio.Transport] = set()
+        """Connections beyond the limits that have not been refused yet."""
         self._polls: set[asyncio.Task[Any]] = set()
 
     async def poll(self, waiting: Coroutine[Any, Any, T]) -> T | None:

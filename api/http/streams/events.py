@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 _encode: Final = msgspec.json.Encoder().encode
 RETRY_MS: Final = 1000
 """How long a browser waits before it connects again."""
+LAST_EVENT_ID: Final = "Last-Event-ID"
+HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+"""Of every stream, so that proxies neither keep nor delay it."""
 
 
 class StreamEvent(Answer):
@@ -30,7 +33,7 @@ class StreamEvent(Answer):
     """In lines. A `gap` is a partition that is not read now or goes on at another offset."""
     id: str | UnsetType = UNSET
     """In lines: the next offset of each partition."""
-    reason: Literal["finished", "node stops", "error"] | UnsetType = UNSET
+    reason: Literal["finished", "node stops", "try again", "error"] | UnsetType = UNSET
     """Why the stream ends."""
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
@@ -85,3 +88,8 @@ class Lines:
 
 
 FORMATS: Final[dict[str, EventFormat]] = {EVENT_STREAM: ServerSentEvents(), NDJSON: Lines()}
+
+
+def try_again_event(error: dict[str, Any], position: str, *, retry_ms: int) -> bytes:
+    """Return a whole stream of Server-Sent Events, after which a browser asks for `position` again."""
+    return b"retry: %d\n%b" % (retry_ms, ServerSentEvents().event("end", {"reason": "try again", **error}, position))

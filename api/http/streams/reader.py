@@ -10,7 +10,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from api.http.protocol.errors import ApiError, topic_not_found
+from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
 from api.http.reads.fetching import EARLIEST, FetchQuery, fetch_batches
 from api.http.streams.tails import Tail
 
@@ -30,7 +30,6 @@ RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
 FAILURES_SHOWN: Final = 3
 """An election is over before so many attempts have failed."""
-RETRIABLE_STATUSES: Final = (429, 503, 507)
 
 
 class Piece(NamedTuple):
@@ -94,7 +93,7 @@ class StreamReader:
 
     def on_error(self, at: int, error: ApiError) -> Gap | None:
         """Plan how to go on after a failed read; raises the error if that is not possible."""
-        if error.status in RETRIABLE_STATUSES:
+        if error.status in PASSING_STATUSES:
             self._unread.pop(at, None)
             failures = self._failures[at] = self._failures.get(at, 0) + 1
             pause_s = min(RETRY_FIRST_S * 2 ** min(failures, 10), RETRY_MAX_S)

@@ -7,7 +7,7 @@ import msgspec
 from api.http import app
 from api.http.openapi.contents import alternatives_of
 from api.http.protocol.answers import Error
-from api.http.protocol.media import MSGPACK, NDJSON
+from api.http.protocol.media import EVENT_STREAM, MSGPACK, NDJSON
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import by_media_type, route_of
 
@@ -63,6 +63,8 @@ def difference(route, response):
         return None
     if media_type == MSGPACK:
         return _undeclared(response.body, kind, msgspec.msgpack.Decoder)
+    if media_type == EVENT_STREAM:
+        return _undeclared(response.body.partition(b"data: ")[2], kind)
     if media_type == NDJSON or response.body.endswith(b"\n"):  # a line for each record, of which some may have failed
         return next(filter(None, (_undeclared(line, kind | Error) for line in response.body.splitlines())), None)
     return _undeclared(response.body, kind)

@@ -1,0 +1,70 @@
+"""A browser gives a stream up at any status but 200, so it gets none for what passes."""
+
+import pytest
+
+from api.http.protocol.errors import ApiError
+from api.http.streams import positions
+from tests.api.http.conftest import quick
+from tests.api.http.raw_connection import RawConnection
+from tests.api.http.test_quotas import limit, write
+from tests.api.http.test_streams import NDJSON, SSE, TOPIC, Events
+from tests.clusters import until
+
+STREAM = f"{TOPIC}/records:stream"
+
+
+async def check_asked_to_try_again(api, status: int) -> int:
+    """Returns after how many seconds."""
+    headers = SSE | {"Last-Event-ID": "0"}
+    async with api.cluster.client.get(api.cluster.url(STREAM), headers=headers) as response:
+        assert (200, "text/event-stream") == (response.status, response.content_type)
+        retry = await response.content.readline()
+        events = Events(response)
+        name, end = await events.next()
+        assert ("end", "try again", "0", b"") == (name, end["reason"], events.last_id, await response.content.read())
+    for other in (NDJSON, {"Accept": "*/*"}):
+        refused = await api("GET", STREAM, headers=other)
+        assert (status, refused.body["error_code"]) == (refused.status, end["error_code"])
+    return int(retry.removeprefix(b"retry: ")) // 1000
+
+
+@pytest.mark.parametrize("status", [429, 503, 507])
+async def test_a_browser_tries_again_while_no_partition_can_be_read(api, monkeypatch, status):
+    async def fail(*_, **__):
+        raise ApiError(status, 50003, "not now")
+
+    monkeypatch.setattr(positions, "fetch_batches", fail)
+    await api.topic()
+    assert 1 == await check_asked_to_try_again(api, status)
+
+
+async def test_a_browser_above_its_quota_learns_how_long_to_wait(api):
+    await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})
+    await api.topic()
+    await write(api, 100_000)
+    await limit(api, {"client_id": None}, consumer_byte_rate=1000)
+    await api.fetch()
+    assert 60 < await check_asked_to_try_again(api, 429)
+    assert 429 == (await api("GET", f"{TOPIC}/partitions/0/records", headers=SSE)).status, "only streams"
+
+
+async def test_a_mistake_ends_the_stream_for_good(api):
+    await api.topic()
+    assert 400 == (await api("GET", f"{STREAM}?json=a", headers=SSE)).status
+    assert 404 == (await api("GET", f"{TOPIC}/partitions/7/records:stream", headers=SSE)).status
+
+
+class TestTooManyConnections:
+    @pytest.fixture
+    def settings(self):
+        return quick(connections_per_address_max=1)
+
+    @pytest.mark.parametrize(("accept", "answer"), [("text/event-stream", b""), ("*/*", b"HTTP/1.1 429")])
+    async def test_a_browser_loses_the_connection_and_gets_no_status(self, cluster, accept, answer):
+        listener = cluster.listeners[0]
+        async with RawConnection(listener.port):
+            await until(lambda: listener.connections)
+            async with RawConnection(listener.port) as surplus:
+                await surplus.send_head("GET", STREAM, f"Accept: {accept}")
+                assert answer == (await surplus.reader.read())[:12]
+        assert not cluster.context(1).surplus_connections
