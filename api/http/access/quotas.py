@@ -1,8 +1,8 @@
 """Quotas of HTTP clients: who is above one gets 429 until the time in `Retry-After` is over.
 
 A client is its user, and the client id that it may name in `Client-Id`. Writes count with their bodies, reads with
-their answers before compression. A request counts at the node that got it from the client, not at those that it is
-forwarded to. A stream of records is not refused but read more slowly.
+their answers before compression, searches with the stored bytes that they read. A request counts at the node that got
+it from the client, not at those that it is forwarded to. A stream of records is not refused but read more slowly.
 """
 
 from __future__ import annotations
@@ -60,10 +60,14 @@ class ClientQuota:
         return answer
 
     def charge_read(self, size_bytes: int) -> int:
-        """Count what was sent of a stream; returns for how many ms its client must wait for more."""
+        """Count what a stream has sent or searched; returns for how many ms its client must wait for more."""
         if not self._usage.is_active:
             return 0
         return self._usage.charge(READS, self._client, size_bytes)
+
+    def bound_read(self, size_bytes: int) -> int:
+        """Return how much a stream reads at once: the quota would forget a larger excess before it is waited for."""
+        return min(size_bytes, self._usage.burst(READS, self._client)) if self._usage.is_active else size_bytes
 
     async def pace(self, request: web.Request) -> None:
         """Count what has arrived of a stream, and wait until its client is within its limit or sends no more."""

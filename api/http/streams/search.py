@@ -1,4 +1,4 @@
-"""The filter of a stream: find records by text, key or a JSON value, without parsing all others.
+"""The work of searches: find the records that a `RecordFilter` wants, without parsing all others.
 
 The stored bytes of uncompressed batches hold keys and values as they are, so one search through many batches decides
 whether any needs a look. Compressed batches are decompressed first, large ones in a thread. Of a node's searches,
@@ -9,14 +9,13 @@ slices are smaller and pauses longer. Work on single batches and records is divi
 from __future__ import annotations
 
 import asyncio
+import struct
 from contextlib import contextmanager
 from time import thread_time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
-import msgspec
 from aiohttp import web
 
-from api.http.protocol.errors import bad_request
 from api.http.reads.fetched_records import RecordRuns, records_in
 from metadata.integers import MAX_INT64
 from wire.compression import Compression, decompress
@@ -27,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from api.http.reads.fetching import Batches
+    from api.http.streams.record_filter import RecordFilter
     from wire.records import Record
 
 AT_ONCE: Final = 2
@@ -45,78 +45,16 @@ BUSY_WORK_S: Final = 0.00025
 WORK_PAUSE_S: Final = 0.001
 BUSY_FACTOR: Final = 6
 """On a busy node the pause is so many times the work: to parse a large batch takes milliseconds."""
-RECORDS_AT_ONCE: Final = 50
+RECORDS_AT_ONCE: Final = 20
+RECORD_BYTES_AT_ONCE: Final = 4096
 THREAD_BYTES_MIN: Final = 16 * 1024
 """From here on decompression takes longer than the way to a thread and back."""
-
-
-_object_decoder: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
-_list_decoder: Final = msgspec.json.Decoder(list[msgspec.Raw])
-_string_decoder: Final = msgspec.json.Decoder(str)
-
-
-class JsonValue(NamedTuple):
-    """A value in a JSON document: names and indexes that lead to it, and its text."""
-
-    path: tuple[str, ...]
-    text: str
-
-    def may_be_in(self, data: bytes) -> bool:
-        """A JSON text may have escapes instead of any character."""
-        return self.text.encode(errors="replace") in data or b"\\" in data
-
-    def is_in(self, document: bytes | None) -> bool:
-        if document is None or not self.may_be_in(document):
-            return False
-        found = msgspec.Raw(document)
-        try:
-            for name in self.path:
-                if bytes(found).lstrip()[:1] == b"[":
-                    found = _list_decoder.decode(found)[int(name)]
-                else:
-                    found = _object_decoder.decode(found)[name]
-            raw = bytes(found).strip()
-            return (_string_decoder.decode(raw) if raw[:1] == b'"' else raw.decode()) == self.text
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, LookupError, ValueError):
-            return False
-
-
-class RecordFilter(NamedTuple):
-    """All that is given must match."""
-
-    contains: bytes | None
-    key: bytes | None
-    json: JsonValue | None
-
-    @classmethod
-    def parse(cls, *, contains: bytes | None, key: bytes | None, json: str | None) -> RecordFilter | None:
-        if contains == b"":
-            raise bad_request("contains is empty: give a text, or leave it out")
-        if contains is None and key is None and json is None:
-            return None
-        return cls(contains, key, None if json is None else _parse_json_value(json))
-
-    def matches(self, record: Record) -> bool:
-        _, _, key, value, _ = record
-        if self.key is not None and key != self.key:
-            return False
-        if self.contains is not None and not (self.contains in (value or b"") or self.contains in (key or b"")):
-            return False
-        return self.json is None or self.json.is_in(value)
-
-    def may_match(self, stored: bytes | memoryview) -> bool:
-        """Whether these bytes of uncompressed records may hold a match."""
-        data = bytes(stored)
-        if not all(text is None or text in data for text in (self.contains, self.key)):
-            return False
-        return self.json is None or self.json.may_be_in(data)
-
-
-def _parse_json_value(text: str) -> JsonValue:
-    path, colon, value = text.partition(":")
-    if not colon or not path:
-        raise bad_request("json must be a path and a value, as in json=customer.name:Ann")
-    return JsonValue(tuple(path.split(".")), value)
+THREAD_RECORD_BYTES_MIN: Final = 64 * 1024
+"""A larger record may take milliseconds, so a thread looks at it, which the interpreter interrupts."""
+HEADER_WORK_BYTES: Final = 16
+"""An empty header is as much work as so many bytes."""
+# base_offset batch_length last_offset_delta record_count
+_COUNTS: Final = struct.Struct(">qi11xi30xi")
 
 
 class SearchTurns:
@@ -164,10 +102,13 @@ class SearchTurns:
 
     async def _select(self, records: list[Record], wanted: RecordFilter) -> list[Record]:
         found: list[Record] = []
-        for start in range(0, len(records), RECORDS_AT_ONCE):
+        for some, size_bytes in _portions(records):
             await self.pause_if_due()
+            if size_bytes >= THREAD_RECORD_BYTES_MIN:
+                found += await asyncio.to_thread(list, filter(wanted.matches, some))
+                continue
             with self.counting():
-                found += filter(wanted.matches, records[start : start + RECORDS_AT_ONCE])
+                found += filter(wanted.matches, some)
         return found
 
     async def pause_if_due(self) -> None:
@@ -193,6 +134,28 @@ class SearchTurns:
 
 
 SEARCH_TURNS: Final = web.AppKey("search_turns", SearchTurns)
+
+
+def _portions(records: list[Record]) -> Iterator[tuple[list[Record], int]]:
+    """Yield as many records as a search looks at without a pause, and about their bytes."""
+    start = size_bytes = 0
+    for end, (_, _, key, value, headers) in enumerate(records, 1):
+        size_bytes += len(key or b"") + len(value or b"")
+        for name, content in headers:
+            size_bytes += HEADER_WORK_BYTES + len(name) + len(content or b"")
+        if end - start == RECORDS_AT_ONCE or size_bytes >= RECORD_BYTES_AT_ONCE or end == len(records):
+            yield records[start:end], size_bytes
+            start, size_bytes = end, 0
+
+
+def count_records(batches: Batches) -> int:
+    """Return how many records a read has; offsets are no measure, since compaction and transactions leave gaps."""
+    data, count, position = batches.data, 0, 0
+    while position < len(data):
+        base_offset, length, last_delta, record_count = _COUNTS.unpack_from(data, position)
+        count += min(record_count, max(base_offset + last_delta + 1 - batches.start_offset, 0))
+        position += LENGTH_END + length
+    return count
 
 
 async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter, turns: SearchTurns) -> list[RecordBatch]:

@@ -1,8 +1,9 @@
 """`GET .../records:stream`: the records of a topic or a partition as they come, for browsers and `curl -N`.
 
-An error before the first byte is an HTTP error; later, the last event says why the stream ends. A leader change does
-not end it. A client that reads slowly is waited for, and nothing more is read from the log meanwhile. Invariant: the
-position that an event names is the end of what has been sent, so a stream that resumes there lacks and repeats nothing.
+An error before the first byte is an HTTP error (but see `reconnection.py`); later, the last event says why the stream
+ends. A leader change does not end it. A client that reads slowly is waited for, and nothing more is read from the log
+meanwhile. Invariant: the position that an event names is the end of what has been sent, so a stream that resumes there
+lacks and repeats nothing.
 """
 
 import asyncio
@@ -21,6 +22,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
 from api.http.protocol.sending import check_connected
 from api.http.reads.fetched_records import (
+    DecodedForm,
     Form,
     RecordRuns,
     convert_records,
@@ -28,15 +30,16 @@ from api.http.reads.fetched_records import (
     records_v3,
 )
 from api.http.reads.fetching import LATEST
-from api.http.reads.isolation import IsolationQuery
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic
 from api.http.streams import events
+from api.http.streams.events import LAST_EVENT_ID
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
-from api.http.streams.search import SEARCH_TURNS, RecordFilter
+from api.http.streams.record_filter import RecordFilter, SearchQuery
+from api.http.streams.search import SEARCH_TURNS, count_records
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -47,14 +50,11 @@ END_S: Final = 1.0
 """How long the last event may take, to a client that reads slowly."""
 QUOTA_LOOK_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 200
-LAST_EVENT_ID: Final = "Last-Event-ID"
-
-
 FINISHED: Final = "finished"
 DRAINING: Final = "node stops"
 
 
-class StreamQuery(IsolationQuery):
+class StreamQuery(SearchQuery):
     offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]+)(,(earliest|latest|[0-9]+))*$")] | None = None
     """Start at `latest` (the default), at `earliest`, or at one offset for each partition, as in `6,0`."""
     timestamp: TimestampField | None = None
@@ -67,12 +67,6 @@ class StreamQuery(IsolationQuery):
     """How keys and values are written; a record that does not fit is left out, with a `gap`."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
-    contains: bytes | None = None
-    """Only records with this text in key or value."""
-    key: bytes | None = None
-    """Only records with this key."""
-    json: str | None = None
-    """Only records with this value in a JSON document: a path and the value, as in `items.0.price:1.50`."""
 
 
 class StreamOptions(NamedTuple):
@@ -98,20 +92,20 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
     if len(partitions) > PARTITIONS_MAX:
         raise bad_request(f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each by itself")
     offsets, timestamp_ms = _parse_start(request, query, partitions)
+    form = form_for(topic.name, query.format, query.max_value_bytes)
+    decode = form.decode if isinstance(form, DecodedForm) else None
     options = StreamOptions(
         event_format=events.FORMATS[media_type],
-        form=form_for(topic.name, query.format, query.max_value_bytes),
+        form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
-        wanted=RecordFilter.parse(contains=query.contains, key=query.key, json=query.json),
+        wanted=RecordFilter(query, decode) if query.is_search else None,
     )
     is_resumed = bool(request.headers.get(LAST_EVENT_ID))
     offsets = await find_offsets(
         context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
     )
-    answer = web.StreamResponse(
-        headers={"Content-Type": media_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-    )
+    answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS})
     answer.force_close()  # whatever interrupts a stream, nothing can follow it on its connection
     await answer.prepare(request)
     if request.method != "HEAD":
@@ -151,6 +145,8 @@ class RecordStream:
         self._sent_s = self._active_s = self._progress_s = self._now_s()
         self._left = options.max_records
         self._searched_records = 0
+        self._charged_bytes = 0
+        """What a search has read of its slice and not sent: its quota counts no record twice."""
 
     async def run(self) -> None:
         """Send records until the stream ends, and then why."""
@@ -177,15 +173,18 @@ class RecordStream:
 
     async def _copy(self) -> None:
         await self._send(self._format.begin(self._position))
-        is_search = self._options.wanted is not None
         while True:
-            found = await (self._read_slice() if is_search else self._reader.read(PIECE_BYTES))
-            if found is None:
-                await self._wait()
-            elif isinstance(found, Gap):
-                await self._send_gap(found)
-            else:
-                await (self._search(found) if is_search else self._send_piece(found))
+            await self._copy_next()
+
+    async def _copy_next(self) -> None:
+        is_search = self._options.wanted is not None
+        found = await (self._read_slice() if is_search else self._reader.read(PIECE_BYTES))
+        if found is None:
+            await self._wait()
+        elif isinstance(found, Gap):
+            await self._send_gap(found)
+        else:
+            await (self._search(found) if is_search else self._send_piece(found))
 
     # -- records ----------------------------------------------------------------------------------------------------
 
@@ -237,9 +236,10 @@ class RecordStream:
     # -- search -----------------------------------------------------------------------------------------------------
 
     async def _read_slice(self) -> Piece | Gap | None:
+        await self._wait_for_quota()
         turns = self._request.app[SEARCH_TURNS]
         with turns.counting():
-            return await self._reader.read(turns.slice_bytes)
+            return await self._reader.read(self._quota.bound_read(turns.slice_bytes))
 
     async def _search(self, piece: Piece) -> None:
         """Send what matches; then the position is after all that was searched."""
@@ -247,6 +247,9 @@ class RecordStream:
         assert self._options.wanted is not None
         held = request_bytes()
         held.set_answer(len(batches.data))
+        self._quota.charge_read(len(batches.data))
+        self._charged_bytes = len(batches.data)
+        self._searched_records += count_records(batches)
         check_connected(self._request)
         hits = await self._request.app[SEARCH_TURNS].search(batches.data, self._options.wanted)
         check_connected(self._request)
@@ -255,7 +258,6 @@ class RecordStream:
             await self._send_piece(Piece(at, batches._replace(data=batch.buffer, next_offset=batch.next_offset)))
         held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset
-        self._searched_records += batches.next_offset - batches.start_offset
         if self._now_s() - self._progress_s >= PROGRESS_S:
             self._progress_s = self._now_s()
             await self._send(self._format.event("progress", self._progress(), self._position))
@@ -308,15 +310,20 @@ class RecordStream:
         finally:
             writing.cancel()
         self._check_draining()
-        pause_ms = self._quota.charge_read(len(data))
-        while pause_ms:
+        self._charged_bytes -= len(data)
+        if self._charged_bytes < 0:
+            self._quota.charge_read(-self._charged_bytes)
+            self._charged_bytes = 0
+            await self._wait_for_quota()
+
+    async def _wait_for_quota(self) -> None:
+        while pause_ms := self._quota.charge_read(0):
             await self._context.poll(asyncio.sleep(min(pause_ms / 1000, QUOTA_LOOK_S)))
             self._check_draining()
             check_connected(self._request)
             if self._now_s() - self._sent_s >= HEARTBEAT_S:
                 self._sent_s = self._now_s()
                 await self._answer.write(self._format.heartbeat(self._position))
-            pause_ms = self._quota.charge_read(0)
 
     def _check_draining(self) -> None:
         if self._context.is_draining:

@@ -9,6 +9,7 @@ from api.http.access.quotas import CLIENT_ID
 from api.http.routing.forwarding import FORWARDED
 from api.http.streams import stream
 from tests.api.http.raw_connection import RawConnection
+from tests.clusters import until
 
 QUOTAS = "/v3/clusters/-/quotas"
 WRITES = "/topics/t"
@@ -87,6 +88,23 @@ async def test_a_stream_above_its_limit_pauses(api, clock, monkeypatch):
         assert not following.done()
         clock.now_ms += 30_000
         assert b'"offset":1' in await asyncio.wait_for(following, 10)
+
+
+async def test_a_search_counts_what_it_reads(api, clock, monkeypatch):
+    monkeypatch.setattr(stream, "QUOTA_LOOK_S", 0.01)
+    await api.topic()
+    for _ in range(2):
+        await write(api, 15 * KIB)
+    await limit(api, {"client_id": None}, consumer_byte_rate=KIB)
+    path = "/v3/clusters/-/topics/t/records:stream?offset=0&timeout=0&contains=none"
+    searching = asyncio.ensure_future(api("GET", path, headers={"Accept": "application/x-ndjson"}))
+    for _ in range(2):
+        await until(lambda: api.cluster.context(1)._polls)
+        assert 6 == int((await api("GET", READS)).headers["Retry-After"]), "15.1 KiB, less 10 that it may use at once"
+        assert not searching.done()
+        clock.now_ms += 30_000
+        await asyncio.wait([searching], timeout=0.1)
+    assert 2 == (await searching).body[-1]["searched_records"]
 
 
 async def test_each_client_id_has_its_own_share(api, clock):

@@ -10,8 +10,10 @@ import pytest
 
 from api.http.protocol.errors import ApiError
 from api.http.reads.fetched_records import FetchedRecord
+from api.http.reads.fetching import Batches
 from api.http.streams import search, stream, tails
 from api.http.streams.events import StreamEvent
+from api.http.streams.record_filter import RecordFilter
 from metadata.requests import CreatePartitionsRequest
 from tests.api.http.conftest import waits_for_leaders
 from tests.clusters import until
@@ -214,7 +216,7 @@ async def test_other_work_comes_between_while_a_search_looks_at_records_that_nea
     monkeypatch.setattr(search, "WORK_S", search.BUSY_WORK_S)
     await api.topic()
     await send(api, *[b'{"a":"needle"}'] * 5000)
-    loop, matches = asyncio.get_running_loop(), search.RecordFilter.matches
+    loop, matches = asyncio.get_running_loop(), RecordFilter.matches
     in_a_row = [0]
 
     def count(wanted, record):
@@ -223,8 +225,8 @@ async def test_other_work_comes_between_while_a_search_looks_at_records_that_nea
         in_a_row[-1] += 1
         return matches(wanted, record)
 
-    monkeypatch.setattr(search.RecordFilter, "matches", count)
-    answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&json=b:needle", headers=NDJSON)
+    monkeypatch.setattr(RecordFilter, "matches", count)
+    answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&json=a.a:needle", headers=NDJSON)
     assert ["start", "end"] == [line["event"] for line in answer.body if line["event"] != "progress"]
     assert 5000 == sum(in_a_row)
     assert max(in_a_row) <= 2000
@@ -371,7 +373,8 @@ async def test_a_mistake_is_refused_before_the_stream_begins(api, query, status)
     ("query", "found"),
     [
         ("contains=nee", [1, 5]), ("key=k", [2]), ("json=a.b:1.50", [3]), ("json=a.0.c:%C3%BC", [4, 5]),
-        ("contains=needle&json=a.0.c:%C3%BC", [5]), ("contains=nothing", []), ("key=", []),
+        ("contains=needle&json=a.0.c:%C3%BC", [5]), ("contains=nothing", []), ("key=", []), ("header=h", []),
+        ("contains=%C3%9C&ignore_case", [4, 5]), ("json=a.b>1", [3]),
     ],
 )  # fmt: skip
 async def test_a_search_finds_just_what_matches(two_nodes, query, found, compression):
@@ -388,3 +391,13 @@ async def test_a_search_finds_just_what_matches(two_nodes, query, found, compres
             msgspec.convert(lines, list[kind])
         assert found == [record["offset"] for record in records]
         assert ("6", 6, 0) == (end["id"], end["searched_records"], end["remaining_records"])
+
+
+async def test_a_search_counts_records_and_not_offsets(api):
+    await api.topic()
+    await send(api, b"a", b"b", b"c")
+    await send(api, b"x" * search.THREAD_RECORD_BYTES_MIN + b"needle")
+    answer = await api("GET", f"{TOPIC}/records:stream?offset=1&timeout=0&contains=needle", headers=NDJSON)
+    assert (3, 3) == (answer.body[1]["offset"], answer.body[2]["searched_records"])
+    sparse = b"".join(build_batch([(None, b"v", (), 1)] * 2, base_offset=offset) for offset in (0, 100))
+    assert 3 == search.count_records(Batches(sparse, 1, 102, 102, 0, 102, None, 102, committed_only=False))

@@ -1,0 +1,126 @@
+"""Parse the expression of a search for a field or a header: a path, an operator and a value, as in `items[0].sku: A1`.
+
+People type it as they know it from JSON, jq or JSONPath. Where a colon may belong to a name, or quotes and spaces to
+the value, the expression has several readings, and a record matches if one of them does. Refuses (400) what other
+query languages have besides, which as plain text would find nothing without a word.
+"""
+
+import json
+import re
+from itertools import islice
+from typing import Final, NamedTuple
+
+from api.http.protocol.errors import ApiError, bad_request
+
+PATH_CHARACTERS_MAX: Final = 500
+STEPS_MAX: Final = 32
+READINGS_MAX: Final = 3
+"""So many of the first colons are tried as the operator."""
+
+EQUAL: Final = "="
+UNEQUAL: Final = "!="
+PRESENT: Final = ""
+NUMBER: Final = re.compile(r"[+-]?(?:[0-9]++(?:\.[0-9]*+)?|\.[0-9]++)(?:[eE][+-]?[0-9]{1,9})?")
+
+_QUOTED: Final = r"""(?:"(?:[^"\\]|\\.)*+"|'[^']*+'|“[^”]*+”)"""
+_OPERATOR: Final = re.compile(rf"(?<![^\s.\[]){_QUOTED}|(:|!==?|<>|[<>]=?|=[<>~]|={{1,3}})")
+_SYNONYMS: Final = {":": EQUAL, "==": EQUAL, "===": EQUAL, "!==": UNEQUAL, "<>": UNEQUAL}
+_COMPARISON: Final = re.compile(rf"([<>]=?|!?=)\s*({NUMBER.pattern})")
+_NAME: Final = r"""(?!['“])[^.\[\]"(){}*?|~^!]++"""
+_STEP: Final = re.compile(rf"\.?\[\s*({_QUOTED}|-?[0-9]+|\*?)\s*\]|\.({_QUOTED}|\*|{_NAME})")
+_NEXT_NAME: Final = r"""[^\s,;:=<>0-9][^\s,;:=<>]*+\s*+"""
+_SECOND_CONDITION: Final = re.compile(
+    rf"\s(?:AND|OR)\s|&&|\|\||\s(?i:and|or)\s++{_NEXT_NAME}[:=<>]"
+    rf"|[\s,;]{_NEXT_NAME}(?:[<>]=?\s*+-?[0-9]|:[^\s/]|[=!]=)|[,;] {_NEXT_NAME}:"
+)
+_SECOND_ASSIGNMENT: Final = re.compile(rf"[\s,;]{_NEXT_NAME}=")
+_PATTERN: Final = re.compile(r"^\*|\*$|[0-9]\.\.[0-9]|^[\[{]\S++ TO ")
+
+
+class Reading(NamedTuple):
+    steps: tuple[str | None, ...]
+    """Names and indexes; None is any element."""
+    operator: str
+    """`EQUAL`, `UNEQUAL`, `PRESENT`, or one of `<`, `<=`, `>` and `>=` with a number."""
+    value: str
+
+
+class _NotUnderstoodError(Exception):
+    """The argument says why."""
+
+
+def parse_expression(expression: str, *, parameter: str, example: str, may_be_name: bool = False) -> list[Reading]:
+    """Return the readings. `may_be_name`: a path alone asks whether it is present."""
+    operators = (found for found in _OPERATOR.finditer(expression, 0, PATH_CHARACTERS_MAX) if found[1])
+    readings: list[Reading] = []
+    try:
+        for found in islice(operators, READINGS_MAX):
+            readings.append(_reading(expression[: found.start()], found[1], expression[found.end() :]))
+            if found[1] != ":":
+                break
+        if may_be_name and not readings and len(expression) <= PATH_CHARACTERS_MAX:
+            readings.append(Reading(_steps(expression), PRESENT, ""))
+    except _NotUnderstoodError as error:
+        if not readings:
+            raise _refusal(parameter, str(error), example) from None
+    if not readings:
+        raise _refusal(parameter, f"no operator follows within {PATH_CHARACTERS_MAX} characters", example)
+    path, colon, value = expression.partition(":")
+    if colon and path.count(".") < STEPS_MAX:
+        readings.append(Reading(tuple(path.split(".")), EQUAL, value))  # every character as it stands
+    return list(dict.fromkeys(readings))
+
+
+def _refusal(parameter: str, reason: str, example: str) -> ApiError:
+    return bad_request(f"{parameter} is not understood: {reason}. Give one condition, as in {example}")
+
+
+def _reading(path: str, operator: str, value: str) -> Reading:
+    steps, value = _steps(path), value.strip().removesuffix(",")  # as in a line of JSON
+    if operator == ":" and (compared := _COMPARISON.fullmatch(value)):
+        operator, value = compared.groups()
+    if operator in ("=>", "=<", "=~"):
+        raise _NotUnderstoodError(f"{operator} is no operator; there are : = != < <= > >=")
+    if re.fullmatch(_QUOTED, value):
+        value = _unquote(value)
+    elif _SECOND_CONDITION.search(value) or (operator != ":" and _SECOND_ASSIGNMENT.search(value)):
+        raise _NotUnderstoodError("it seems to have two conditions; if that is one value, put it in quotes")
+    elif value.startswith(('"', "'", "“")):
+        raise _NotUnderstoodError("the value begins with a quote, and does not end with it")
+    elif _PATTERN.search(value):
+        raise _NotUnderstoodError("there are no wildcards or ranges; if that is the value, put it in quotes")
+    operator = _SYNONYMS.get(operator, operator)
+    if operator not in (EQUAL, UNEQUAL) and not NUMBER.fullmatch(value):
+        raise _NotUnderstoodError(f"{operator} compares numbers, and {value[:64]!r} is none")
+    return Reading(steps, operator, value)
+
+
+def _steps(path: str) -> tuple[str | None, ...]:
+    path = path.strip()
+    if not path or path.lower().startswith("not "):
+        raise _NotUnderstoodError("it must begin with a name")
+    if path[:2] in ("$.", "$["):
+        path = path[1:]
+    elif path[0] != ".":
+        path = f".{path}"
+    steps: list[str | None] = []
+    position = 0
+    while position < len(path):
+        found = _STEP.match(path, position)
+        if found is None:
+            raise _NotUnderstoodError(f"{path[position:][:64]!r} is no step of a path; put such a name in quotes")
+        step, position = found[1] or found[2] or "*", found.end()
+        steps.append(None if step == "*" else _unquote(step) if step[0] in "\"'“" else step)
+    if len(steps) > STEPS_MAX:
+        raise _NotUnderstoodError(f"the path has more than {STEPS_MAX} steps")
+    return tuple(steps)
+
+
+def _unquote(text: str) -> str:
+    if text[0] != '"':
+        return text[1:-1]
+    try:
+        unquoted: str = json.loads(text, strict=False)
+    except ValueError:
+        raise _NotUnderstoodError("a backslash in double quotes must be an escape of JSON; use single quotes") from None
+    return unquoted

@@ -1,0 +1,129 @@
+"""What a search looks for: a text, a key, a field of a JSON value, a header. All that is given must match.
+
+Invariant: `may_match` is true for the bytes of every batch that has a record for which `matches` is.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from api.http.protocol.errors import bad_request
+from api.http.reads.isolation import IsolationQuery
+from api.http.streams.conditions import Condition, parse_document
+from api.http.streams.expressions import parse_expression
+from api.http.streams.spellings import Spellings
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from wire.records import Record
+
+SCHEMA_ID_BYTES: Final = 5
+"""Serializers for a schema registry write a byte 0 and an id of four bytes before a key or value."""
+
+
+class SearchQuery(IsolationQuery):
+    contains: bytes | None = None
+    """Only records with this text in key, value or headers, however JSON has escaped it."""
+    key: bytes | None = None
+    """Only records with this key, also if it is a JSON string."""
+    json: str | None = None
+    """Only records whose JSON value meets this condition, as in `customer.name:Ann`, `items[0].sku:A1`, `total>200`."""
+    header: str | None = None
+    """Only records with a header that meets this condition, as in `trace:abc123`, `retries>3`, or `trace` for any."""
+    ignore_case: bool = False
+    """Search without regard to upper and lower case."""
+
+    @property
+    def is_search(self) -> bool:
+        return any(given is not None for given in (self.contains, self.key, self.json, self.header))
+
+
+class RecordFilter:
+    def __init__(self, query: SearchQuery, decode: Callable[[Record], Record] | None = None) -> None:
+        """Raises 400 for a search that is not understood. `decode`: how the records are shown, if not as stored."""
+        self._decode = decode
+        if query.contains == b"":
+            raise bad_request("contains is empty: give a text, or leave it out")
+        self._fields: list[Condition] = []
+        self._headers: list[Condition] = []
+        if query.json is not None:
+            readings = parse_expression(query.json, parameter="json", example="customer.name:Ann or total>200")
+            self._fields = [Condition(reading, ignores_case=query.ignore_case) for reading in readings]
+        if query.header is not None:
+            readings = parse_expression(query.header, parameter="header", example="trace:abc123", may_be_name=True)
+            self._headers = [Condition(reading, ignores_case=query.ignore_case) for reading in readings]
+        texts = {one: [text.encode(errors="replace") for text in one.texts] for one in self._fields + self._headers}
+        self._spellings = Spellings(
+            [query.contains or b"", query.key or b"", *(text for some in texts.values() for text in some)],
+            ignores_case=query.ignore_case,
+        )
+        fold = self._spellings.fold
+        self._texts = {condition: list(map(fold, some)) for condition, some in texts.items()}
+        self._contains = None if query.contains is None else fold(query.contains)
+        self._key = None if query.key is None else fold(query.key)
+
+    def may_match(self, stored: bytes | memoryview) -> bool:
+        """Whether these bytes of uncompressed records may hold a match."""
+        if self._decode is not None:
+            return True
+        spellings = self._spellings.of(bytes(stored))
+        return all(text is None or _has(spellings, text) for text in (self._contains, self._key)) and all(
+            any(self._may_be_met(condition, spellings) for condition in conditions)
+            for conditions in (self._fields, self._headers)
+            if conditions
+        )
+
+    def matches(self, record: Record) -> bool:
+        return self._matches(record) or (self._decode is not None and self._matches(self._decode(record)))
+
+    def _matches(self, record: Record) -> bool:
+        return (
+            (self._key is None or self._has_key(record.key, self._key))
+            and (self._contains is None or self._has_text(record, self._contains))
+            and (not self._headers or self._has_header(record))
+            and (not self._fields or self._has_field(record.value))
+        )
+
+    def _may_be_met(self, condition: Condition, spellings: list[bytes]) -> bool:
+        if not all(_has(spellings, text) for text in self._texts[condition]):
+            return False
+        digits = condition.digits.encode()
+        return any(digits in one or digits in one.replace(b".", b"") for one in spellings)
+
+    def _has_key(self, key: bytes | None, wanted: bytes) -> bool:
+        if key is None:
+            return False
+        spellings = self._spellings.of(_without_schema_id(key))
+        return self._spellings.fold(key) == wanted or wanted in spellings or b'"%b"' % wanted in spellings
+
+    def _has_text(self, record: Record, text: bytes) -> bool:
+        parts = [record.value, record.key]
+        for name, value in record.headers:
+            parts += name.encode(errors="replace"), value
+        return any(part and _has(self._spellings.of(part), text) for part in parts)
+
+    def _has_header(self, record: Record) -> bool:
+        headers: dict[str, list[str | None]] = defaultdict(list)
+        for name, value in record.headers:
+            headers[name].append(None if value is None else value.decode(errors="replace"))
+        return any(condition.is_met_by(headers) for condition in self._headers)
+
+    def _has_field(self, value: bytes | None) -> bool:
+        if value is None:
+            return False
+        spellings = self._spellings.of(value)
+        conditions = [condition for condition in self._fields if self._may_be_met(condition, spellings)]
+        if not conditions:
+            return False
+        document = parse_document(_without_schema_id(value).decode(errors="replace").removeprefix("\ufeff"))
+        return any(condition.is_met_by(document) for condition in conditions)
+
+
+def _has(spellings: list[bytes], text: bytes) -> bool:
+    return any(text in spelling for spelling in spellings)
+
+
+def _without_schema_id(data: bytes) -> bytes:
+    return data[SCHEMA_ID_BYTES:] if len(data) > SCHEMA_ID_BYTES and data[0] == 0 else data
