@@ -79,6 +79,27 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     assert "invoices" not in [one["topic_name"] for one in ask(cluster, "GET", "/topics")["data"]]
 
 
+async def test_a_rate_that_is_not_known_is_no_zero(tab, cluster):
+    async def with_a_silent_leader(route):
+        answer = await (await route.fetch()).json()
+        answer["data"] = [one | {"size_bytes": None} for one in answer["data"]]
+        await route.fulfill(json=answer)
+
+    create(cluster, "idle")
+    rate = tab.get_by_role("row").filter(has_text="idle").locator("td").nth(3)
+    await tab.goto(address(cluster, "/console/topics?search=idle"))
+    await expect(rate).to_have_text("0")
+    for path, answer in (
+        ("**/-/summaries", with_a_silent_leader),
+        ("**/-/rates*", lambda route: route.fulfill(status=500, json={"message": "not now"})),
+    ):
+        await tab.route(path, answer)
+        async with tab.expect_response("**/-/rates*"):
+            await tab.reload()
+        await expect(rate).to_have_text("\N{EN DASH}")
+        await tab.unroute(path)
+
+
 async def test_a_refusal_stays_in_the_dialog(tab, cluster):
     create(cluster, "there")
     await tab.goto(address(cluster, "/console/topics"))

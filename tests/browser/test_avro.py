@@ -46,7 +46,9 @@ RECORDS = {
     "long": (1, WRITTEN + b"x", "some are left over"),
     "nulls": (2, b"\xfe" + b"\xff" * 7 + b"\x01", "too long a text"),
     "loop": (3, b"x", "nested too deeply"),
-    "protobuf": (4, b"\x00\x08\x01", "only Avro and JSON are read"),
+    "protobuf": (4, b"\x00\x08\x96\x01", "only Avro and JSON are read"),
+    "quote": (6, b'"0123456789abcdef"', r'"0123456789abcdef\""'),
+    "small": (6, b"\x04ab", '"ab"'),
     "unknown": (5, b"x", "lacks schema 5"),
 }
 """By key: the schema, the bytes after its id, and what the open record shows."""
@@ -60,6 +62,7 @@ async def test_avro_is_read_with_its_schema_and_what_does_not_fit_says_why(tab, 
         registry.add(2, {"type": "array", "items": "null"})
         registry.add(3, record_of("Loop", inner="Loop"))
         registry.add(4, "", schemaType="PROTOBUF")
+        registry.add(6, {"type": "string"})
         async with RealCluster(tmp_path, 1, http=HttpSettings(schema_registry_url=registry.url)) as cluster:
             api = GroupApi(cluster)
             await api.ready("t", 1)
@@ -68,6 +71,8 @@ async def test_avro_is_read_with_its_schema_and_what_does_not_fit_says_why(tab, 
                 assert 200 == (await api("POST", f"{C}/topics/t/records", json=body)).status
             await tab.goto(cluster.url("/console/messages?topic=t"))
             await expect(rows(tab).last).to_contain_text(f"schema 1 {READ}")
+            for key in ("quote", "small"):
+                await expect(rows(tab).filter(has_text=key)).to_contain_text(f"schema 6 {RECORDS[key][2]}")
             record = tab.get_by_label("Record", exact=True)
             for key, (_, _, shown) in RECORDS.items():
                 await rows(tab).get_by_text(key, exact=True).click()

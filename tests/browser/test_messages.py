@@ -51,6 +51,7 @@ def orders(cluster):
         {"partition_id": n % 3, "key": text(f"k{n}"), "value": text(json.dumps({"n": n, "by": {"name": names[n % 3]}}))}
         for n in range(300)
     ]
+    records[5]["headers"] = [{"name": "trace", "value": base64.b64encode(b"t5").decode()}]
     write(cluster, "orders", *records)
 
 
@@ -97,9 +98,11 @@ async def test_one_reads_from_the_start_an_offset_and_a_time(tab, cluster, order
 async def test_one_finds_records(tab, cluster, orders):
     await tab.goto(address(cluster, "orders"))
     for kind, wanted, count, found in (
-        ("Text", json.dumps("Zoë")[1:-1], "100 records", "k299"),
+        ("Text", "ZOË", "100 records", "k299"),
         ("Key", "k7", "1 record", "k7"),
-        ("JSON field", "by.name:Ann", "100 records", "k297"),
+        ("JSON field", "by.name: ann", "100 records", "k297"),
+        ("JSON field", "n>=290", "10 records", "k299"),
+        ("Header", "trace:t5", "1 record", "k5"),
     ):
         await tab.get_by_label("Search in").select_option(label=kind)
         await tab.get_by_role("grid", name="Records").focus()
@@ -108,6 +111,18 @@ async def test_one_finds_records(tab, cluster, orders):
         await tab.keyboard.press("Enter")
         await expect(rows(tab).first).to_contain_text(found)
         await expect(tab.locator(".status")).to_contain_text(count)
+
+
+async def test_a_search_without_a_match_says_what_it_has_searched(tab, cluster, orders):
+    await tab.goto(address(cluster, "orders", "&contains=ANN"))
+    await expect(tab.locator(".status")).to_contain_text("100 records")
+    await tab.get_by_label("Match case").check()
+    await expect(tab.locator(".status")).to_contain_text("No match in 300 records")
+    await tab.goto(f"{tab.url}&partition=1&offset=40")
+    await expect(tab.locator(".status")).to_contain_text("No match in 60 records")
+    await tab.goto(address(cluster, "orders", "&json=n~1"))
+    await expect(tab.get_by_role("alert")).to_contain_text("json is not understood")
+    await expect(tab.locator(".status")).not_to_contain_text("No match")
 
 
 async def test_the_page_says_which_partition_is_missing(tab, cluster, orders):
@@ -167,18 +182,24 @@ def produce_from(cluster, topic, file):
     return subprocess.run(command, input=file.read_bytes(), capture_output=True, check=True).stdout.decode()
 
 
-async def test_the_list_is_saved_as_lines_of_json(tab, cluster, orders):
-    await tab.goto(address(cluster, "orders", "&partition=0"))
-    await expect(tab.get_by_text("100 records")).to_be_visible()
+async def test_the_list_is_saved_in_the_order_of_its_partitions_whatever_the_times_are(tab, cluster):
+    create(cluster, "states", partitions=2, retention_ms="-1")
+    times = [f"2025-01-0{day}T00:00:00Z" for day in (2, 5, 3, 4, 1)]
+    records = [{"partition_id": n % 2, "value": text(str(n)), "timestamp": time} for n, time in enumerate(times)]
+    write(cluster, "states", *records)
+    await tab.goto(address(cluster, "states"))
+    await expect(tab.get_by_text("5 records")).to_be_visible()
     await tab.get_by_role("button", name="Export").click()
     async with tab.expect_download() as saving:
         await tab.get_by_role("button", name="Save").click()
     saved = await (await saving.value).path()
     lines = [json.loads(line) for line in saved.read_text().splitlines()]
-    assert list(range(99, -1, -1)) == [line["offset"] for line in lines]
-    assert "k297" == lines[0]["key"]
-    create(cluster, "orders-copy", partitions=3)
-    assert "Wrote 100 records" in produce_from(cluster, "orders-copy", saved)
+    assert [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)] == [(line["partition_id"], line["offset"]) for line in lines]
+    create(cluster, "states-copy", partitions=2)
+    assert "Wrote 5 records" in produce_from(cluster, "states-copy", saved)
+    with cluster[1].client() as client:
+        copied = client.request("GET", f"{TOPICS}/states-copy/partitions/0/records?offset=0").json()["records"]
+    assert ["0", "2", "4"] == [record["value"]["data"] for record in copied]
 
 
 async def test_committed_offsets_can_be_read(tab, cluster, orders):
@@ -190,6 +211,25 @@ async def test_committed_offsets_can_be_read(tab, cluster, orders):
     await expect(rows(tab).first).to_contain_text('{"group":"billing","topic":"orders","partition":1}')
     await rows(tab).first.click()
     await expect(tab.get_by_label("Record", exact=True)).to_contain_text('"offset": 42')
+
+
+async def test_without_a_registry_only_json_behind_an_id_is_shown_as_text(tab, cluster):
+    schema = b"\0\0\0\0\x2a"
+    shown = {
+        (1 << 24).to_bytes(8): "00 00 00 00 01 00 00 00",
+        (1_795_368_160_366).to_bytes(8): "00 00 01 a2 04 48 0c 6e",
+        schema + b'"a"': 'schema 42 "a"',
+        schema + b'"0123456789abcdefg': "schema 42 22 30 31",
+        schema + b"{\x02a\x02": "schema 42 7b 02 61 02",
+        schema + json.dumps({"long": "x" * 5000}).encode(): 'schema 42 {"long": "xxx',
+    }
+    create(cluster, "ids")
+    write(cluster, "ids", *({"key": octets(key), "value": None} for key in shown))
+    await tab.goto(address(cluster, "ids", "&from=oldest&record=0:0"))
+    await expect(rows(tab).locator("td:nth-child(3)")).to_contain_text(list(shown.values()))
+    await expect(tab.get_by_label("Record", exact=True)).to_contain_text("8 B")
+    await expect(tab.get_by_label("Record", exact=True)).not_to_contain_text("schema")
+    await expect(rows(tab).first).not_to_contain_text("schema")
 
 
 HOSTILE = {

@@ -20,10 +20,19 @@ export function textOf(octets) {
 }
 
 /** The id that serializers for a schema registry write before a value: a byte 0, then 4 bytes. Null if there is none. */
-export function schemaOf(octets) {
+export function possibleSchemaOf(octets) {
   if (octets.length <= SCHEMA_BYTES || octets[0] !== 0) return null;
   const id = new DataView(octets.buffer, octets.byteOffset).getUint32(1);
   return id > 0 && id <= SCHEMA_ID_MAX ? id : null;
+}
+
+/** The same, but 8 bytes are a number, unless JSON follows the id or the registry's schema fits. */
+export const schemaOf = (octets) => (octets.length === 8 && jsonAfterSchema(octets) === null ? null : possibleSchemaOf(octets));
+
+/** The JSON behind the id, or null. Avro may begin as JSON does. */
+export function jsonAfterSchema(octets) {
+  const text = textOf(withoutSchema(octets));
+  return text !== null && isJson(text, /^\s*[{["]/) ? text : null;
 }
 
 export const withoutSchema = (octets) => octets.subarray(SCHEMA_BYTES);
@@ -33,8 +42,8 @@ export function visible(text) {
   return text.replace(HIDDEN, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`);
 }
 
-export function isJson(text) {
-  if (!/^\s*[{[]/.test(text)) return false;
+export function isJson(text, start = /^\s*[{[]/) {
+  if (!start.test(text)) return false;
   try {
     JSON.parse(text);
     return true;

@@ -5,10 +5,12 @@ import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
 import { count } from "./format.js";
 import { fromBase64, textOf } from "./octets.js";
+import { filterOf } from "./record_query.js";
 import { isCut, readRecord } from "./record_reader.js";
 import { addressOf, login } from "./request.js";
 
 const KEPT_MS = 60_000;
+const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
 
 /** Asks whether to save the records of the list, and says how to get all of the topic. */
 export function openExport(topic, query, records, signal) {
@@ -16,7 +18,7 @@ export function openExport(topic, query, records, signal) {
 
   async function submit() {
     const lines = [];
-    for (const record of records) {
+    for (const record of records.toSorted(asWritten)) {
       const whole = isCut(record) ? await readRecord(topic, record.partition_id, record.offset, signal) : record;
       lines.push(`${JSON.stringify(lineOf(topic, whole))}\n`);
     }
@@ -46,8 +48,8 @@ function consumeCommand(topic, { partition }) {
   return `kraft consume ${topic} --from-beginning${options} -b ${location.origin} --format ndjson > ${topic}.jsonl`;
 }
 
-function searchCommand(topic, { partition, filter, text }) {
-  const parameters = { topic, offset: "earliest", timeout: 0, [filter]: text };
+function searchCommand(topic, { partition, ...query }) {
+  const parameters = { topic, offset: "earliest", timeout: 0, ...filterOf(query) };
   const address = partition === null ? addressOf("streamRecords", parameters) : addressOf("streamPartitionRecords", { ...parameters, partition });
   const user = login.get().user;
   return `curl -N${user === null ? "" : ` -u ${quoted(user)}`} ${quoted(location.origin + address)} -H 'Accept: application/x-ndjson'`;

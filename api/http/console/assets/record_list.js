@@ -1,9 +1,9 @@
 // The table of records, each in a line.
 
 import { avroText } from "./avro.js";
-import { badge, element } from "./elements.js";
+import { badge, element, show } from "./elements.js";
 import { count, time } from "./format.js";
-import { hex, octetsOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
+import { hex, jsonAfterSchema, octetsOf, possibleSchemaOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
 import { createTable } from "./table.js";
 
 const SHOWN_MAX = 5000;
@@ -46,13 +46,13 @@ function preview(topic, part) {
   if (part === null) return element("span", { class: "muted" }, "–");
   if (part.type !== "BINARY" && part.data[0] !== "\0") return visible(part.data.slice(0, PREVIEW_CHARACTERS));
   const octets = octetsOf(part);
-  const schema = schemaOf(octets);
-  const text = schema === null ? null : textOf(withoutSchema(octets));
-  if (text !== null && /^\s*[{["]/.test(text)) return [badge(`schema ${schema}`), " ", visible(text.slice(0, PREVIEW_CHARACTERS))];
-  const rest = hex((schema === null ? octets : withoutSchema(octets)).subarray(0, PREVIEW_OCTETS));
-  if (schema === null) return rest;
-  const content = element("span", {}, rest);
-  const onDecoded = (decoded) => (content.textContent = visible(decoded.slice(0, PREVIEW_CHARACTERS)));
-  avroText(topic, schema, octets, PREVIEW_CHARACTERS).then(onDecoded, () => null); // the open record says why
-  return [badge(`schema ${schema}`), " ", content];
+  const schema = possibleSchemaOf(octets);
+  const content = element("span", {}, hex(octets.subarray(0, PREVIEW_OCTETS)));
+  if (schema === null) return content;
+  const fill = (text) => show(content, badge(`schema ${schema}`), " ", visible(text.slice(0, PREVIEW_CHARACTERS)));
+  const rest = withoutSchema(octets);
+  const json = part.size ? textOf(rest)?.match(/^\s*[{["][^\0-\b]*$/)?.[0] : jsonAfterSchema(octets); // a cut one does not parse
+  if (schemaOf(octets)) fill(json ?? hex(rest.subarray(0, PREVIEW_OCTETS)));
+  avroText(topic, schema, octets, PREVIEW_CHARACTERS).then(fill, () => null); // the open record says why
+  return content;
 }

@@ -4,8 +4,8 @@ import { choice, element, select } from "./elements.js";
 import { time } from "./format.js";
 
 const PLACES = [["newest", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
-const FILTERS = [["contains", "Text"], ["key", "Key"], ["json", "JSON field"]];
-const HINTS = { contains: "in key or value", key: "the whole key", json: "customer.name:Ann" };
+const FILTERS = [["contains", "Text"], ["key", "Key"], ["json", "JSON field"], ["header", "Header"]];
+const HINTS = { contains: "in key, value or headers", key: "the whole key", json: "customer.name:Ann or total>200", header: "trace:abc123" };
 
 /**
  * `partition`: a number, or null for all. `from`: one of `PLACES`; `at` is its offset or time. `filter` and `text`: what
@@ -20,15 +20,19 @@ export function readQuery(address) {
     at: place ? Number(address.get(place)) : null,
     filter,
     text: address.get(filter) ?? "",
+    hasCase: address.get("case") === "1",
     live: address.get("live") === "1",
   };
 }
 
+/** The search as the API has it. */
+export const filterOf = ({ filter, text, hasCase }) => (text === "" ? {} : { [filter]: text, ignore_case: hasCase ? null : 1 });
+
 /** The parameters of the address for a query. Another query does not have the open record. */
-export function addressOfQuery({ partition, from, at, filter, text, live }) {
-  const none = { contains: null, key: null, json: null, offset: null, time: null, record: null };
+export function addressOfQuery({ partition, from, at, filter, text, hasCase, live }) {
+  const none = { contains: null, key: null, json: null, header: null, offset: null, time: null, record: null };
   const place = from === "offset" || from === "time" ? { [from]: at } : {};
-  return { ...none, partition, from: from === "oldest" ? from : null, ...place, [filter]: text, live: live ? 1 : null };
+  return { ...none, partition, from: from === "oldest" ? from : null, ...place, [filter]: text, case: hasCase ? 1 : null, live: live ? 1 : null };
 }
 
 /** The controls. `change(next)` gets what the user has changed. */
@@ -38,7 +42,8 @@ export function createQueryBar(partitions, query, change) {
   const partition = select({ onchange: onPartition, "aria-label": "Partition" }, [["", "All partitions"], ...numbers], query.partition ?? "");
   const text = element("input", { type: "search", value: query.text, placeholder: HINTS[query.filter], "aria-label": "Search" });
   const filter = select({ "aria-label": "Search in", onchange: () => (text.placeholder = HINTS[filter.value]) }, FILTERS, query.filter);
-  const search = () => change({ filter: filter.value, text: text.value });
+  const search = () => change({ filter: filter.value, text: text.value, hasCase: hasCase.checked });
+  const hasCase = element("input", { type: "checkbox", checked: query.hasCase, onchange: search });
   text.addEventListener("search", () => text.value === "" && query.text !== "" && search()); // its × was clicked
 
   function onSubmit(event) {
@@ -52,6 +57,7 @@ export function createQueryBar(partitions, query, change) {
     partition,
     createPlace(query, change),
     element("span", { class: "joined" }, filter, text, element("button", {}, "Search")),
+    element("label", { class: "check" }, hasCase, "Match case"),
   );
 }
 

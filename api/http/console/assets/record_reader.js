@@ -141,13 +141,15 @@ function asText(record) {
 }
 
 /**
- * Follows the records from `positions` on, which move with it. `filter` is `{contains, key, json}`. Ends at the end of
+ * Follows the records from `positions` on, which move with it. `filter` is that of `filterOf`. Ends at the end of
  * the log, or never with `isLive`; after `limit` records; or when `isDone()`, which is asked after each piece. `onGap` gets what is missing now, and null when all is well.
  */
 export async function follow({ topic, only, filter = {} }, positions, { signal, isLive = false, limit = null, isDone = () => false, onRecords, onProgress, onGap }) {
   const operation = only === null ? "streamRecords" : "streamPartitionRecords";
   let left = limit;
+  let searched = 0;
   for (;;) {
+    const before = searched;
     const mine = new AbortController();
     const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...LISTED };
     if (only === null) delete query.partition;
@@ -160,7 +162,7 @@ export async function follow({ topic, only, filter = {} }, positions, { signal, 
         if (line.event === "end") ending = line;
         if (line.event === "start") onGap?.(null);
         if (line.event === "gap") onGap?.(line);
-        if (line.event === "progress" || line.event === "end") onProgress?.(line);
+        if (line.event === "progress" || line.event === "end") onProgress?.((searched = before + line.searched_records), line);
       }
       records.forEach(asText);
       if (left !== null) left -= records.length;
@@ -192,6 +194,7 @@ export async function searchBack(query, partitions, positions, { signal, limit, 
     const ends = [...positions];
     const starts = partitions.map((one, index) => (typeof ends[index] === "number" ? Math.max(one.start, ends[index] - size) : ends[index]));
     const at = [...starts];
+    let exact; // offsets count more where compaction or transactions left gaps
     const indexOf = (record) => (query.only === null ? record.partition_id : 0);
     const records = (from, to) => Math.max(0, to - from || 0);
     const left = () => partitions.reduce((sum, one, index) => sum + records(one.start, starts[index]) + records(at[index], ends[index]), 0);
@@ -203,11 +206,14 @@ export async function searchBack(query, partitions, positions, { signal, limit, 
         found += inside.length;
         if (inside.length) onRecords(inside);
       },
-      onProgress: () => onProgress(total - left(), total),
+      onProgress(searched, line) {
+        if (line.event === "end") exact = searched;
+        onProgress(total - left(), total);
+      },
       onGap,
     });
     positions.splice(0, positions.length, ...starts);
-    onProgress(total - left(), total);
+    onProgress(exact ?? total - left(), total);
     if (found >= limit || starts.every((start, index) => !(start > partitions[index].start))) return;
   }
 }

@@ -4,6 +4,7 @@
 // `reader`: `{topic, query, signal}`, and what to call: `add(records)`, `onProgress(done, total, what?)` while it takes long,
 // `onFollow()` when new records are awaited, `onGap(error or null)`.
 
+import { filterOf } from "./record_query.js";
 import { findPartitions, follow, readBack, readOn, searchBack } from "./record_reader.js";
 import { call } from "./request.js";
 
@@ -17,8 +18,6 @@ export function readingFor(query) {
   if (query.text === "") return browse;
   return query.from === "newest" ? searchNewest : searchOn;
 }
-
-const filterOf = ({ filter, text }) => (text === "" ? {} : { [filter]: text });
 
 async function browse({ topic, query, signal, ...calls }) {
   const partitions = await findPartitions(topic, query.partition, signal);
@@ -75,7 +74,7 @@ async function searchOn({ topic, query, signal, ...calls }) {
       found += records.length;
       add(records);
     };
-    const onLine = (line) => onProgress(line.searched_records, line.searched_records + line.remaining_records);
+    const onLine = (searched, line) => onProgress(searched, searched + line.remaining_records);
     onProgress(0, 0);
     await follow(wanted, positions, { signal, limit: FOUND_MAX, onRecords, onProgress: onLine, onGap });
     return found >= FOUND_MAX ? searchMore : null;

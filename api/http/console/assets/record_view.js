@@ -6,7 +6,7 @@ import { badge, choice, element, show } from "./elements.js";
 import { bytes, count, time } from "./format.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
-import { fromBase64, hex, isJson, octetsOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
+import { fromBase64, hex, isJson, jsonAfterSchema, octetsOf, possibleSchemaOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
 
 const WRAPPED_MAX = 100_000;
 const LINE_MAX = 240;
@@ -57,10 +57,11 @@ function createPart(topic, title, part) {
   const text = textOf(schema === null ? octets : withoutSchema(octets));
   const json = text !== null && isJson(text) ? text : null;
   const root = element("section", { class: title === "Value" && "value" });
-  const fill = (found, why) => show(root, createViews(title, octets, schema, found, why));
-  if (schema === null || json !== null) return fill({ text, json });
-  const without = (why) => fill({ text, json, isHexFirst: true }, `Written with schema ${schema}, but ${why}.`);
-  avroText(topic, schema, octets).then((decoded) => fill({ text: decoded, json: decoded }), (error) => without(error.message));
+  const fill = (shown, found, why) => show(root, createViews(title, octets, shown, found, why));
+  const id = possibleSchemaOf(octets);
+  const isUnread = id && !jsonAfterSchema(octets);
+  const without = (why) => fill(schema, { text, json, isHexFirst: isUnread }, isUnread && schema && `Written with schema ${id}, but ${why}.`);
+  if (id) avroText(topic, id, octets).then((decoded) => fill(id, { text: decoded, json: decoded }), (error) => isUnread && without(error.message));
   return without("that is not known yet");
 }
 

@@ -78,12 +78,13 @@ export async function openTopic(root, route, topic, signal) {
 function createReading(topic, query, list, signal) {
   let current = new AbortController();
   let more = null;
+  let searched = null;
   const text = element("span", { class: "muted" });
   const bar = element("progress", { "aria-label": "Done" });
   const stop = element("button", { type: "button", onclick: () => current.abort() }, "Stop");
   const next = element("button", { type: "button", onclick: () => run(more) }, "More");
   const problem = element("div");
-  const listed = () => `${count(list.records().length)} ${list.records().length === 1 ? "record" : "records"}`;
+  const listed = (number = list.records().length) => `${count(number)} ${number === 1 ? "record" : "records"}`;
 
   const calls = {
     add: (records) => list.add(records, query),
@@ -94,6 +95,7 @@ function createReading(topic, query, list, signal) {
     },
     onProgress(done, total, what = "records searched") {
       stop.hidden = bar.hidden = false;
+      searched = query.text && done;
       bar.value = total ? done / total : 0;
       text.textContent = `${count(done)} of ${count(total)} ${what}, ${count(list.records().length)} found`;
     },
@@ -108,7 +110,7 @@ function createReading(topic, query, list, signal) {
     bar.hidden = stop.hidden = next.hidden = true;
     text.textContent = "Reading…";
     show(problem);
-    more = null;
+    more = searched = null;
     try {
       more = await read({ topic, query, signal: ending, ...own });
     } catch (error) {
@@ -118,7 +120,8 @@ function createReading(topic, query, list, signal) {
     list.add([], query); // which says if there is none
     bar.hidden = stop.hidden = true;
     next.hidden = more === null;
-    text.textContent = `${listed()}${ending.aborted ? ", stopped" : ""}`;
+    const none = `No match in ${listed(searched)}${query.filter === "json" ? " (fields are found only in JSON)" : ""}`;
+    text.textContent = `${searched && !list.records().length ? none : listed()}${ending.aborted ? ", stopped" : ""}`;
   }
 
   function start() {

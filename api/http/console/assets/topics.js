@@ -23,6 +23,8 @@ export function open(root, route) {
 
 function openList(root, route) {
   let topics = new Map(); // the objects stay, so that the table keeps its chosen row
+  let rates = null;
+  const rateOf = (topic) => (rates && topic.size_bytes !== null ? (rates.get(topic.topic_name) ?? 0) : null); // no size: a leader is silent
   const problem = element("div");
   const total = element("small", { role: "status" });
   const search = element("input", {
@@ -40,7 +42,7 @@ function openList(root, route) {
       { title: "Topic", cell: nameCell, order: (topic) => topic.topic_name },
       { title: "Partitions", cell: (topic) => count(topic.partitions_count), isNumber: true, isWide: true, width: "90px", order: (topic) => topic.partitions_count },
       { title: "Replicas", cell: (topic) => count(topic.replication_factor), isNumber: true, isWide: true, width: "80px", order: (topic) => topic.replication_factor },
-      { title: "Messages/s", cell: (topic) => rate(topic.records_in_per_s ?? 0), isNumber: true, width: "105px", order: (topic) => topic.records_in_per_s ?? 0, hint: "Written in the last half minute" },
+      { title: "Messages/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Written in the last half minute" },
       { title: "Size", cell: (topic) => bytes(topic.size_bytes), isNumber: true, width: "100px", order: (topic) => topic.size_bytes, hint: "Without the copies of followers" },
       { title: "Retention", cell: retentionText, isWide: true, width: "170px", order: (topic) => (topic.retention_ms === -1 ? Infinity : topic.retention_ms) },
     ],
@@ -62,15 +64,10 @@ function openList(root, route) {
   }
 
   async function loadRates(signal) {
-    const { data } = await call("listKraftTopicRates", { limit: TOPICS_MAX }, { signal });
-    const rates = new Map(data.map((one) => [one.topic_name, one.records_in_per_s]));
-    let isNew = false;
-    for (const [name, topic] of topics) {
-      const now = rates.get(name) ?? 0;
-      isNew ||= now !== (topic.records_in_per_s ?? 0);
-      topic.records_in_per_s = now;
-    }
-    if (isNew) showRows();
+    const answer = await call("listKraftTopicRates", { limit: TOPICS_MAX }, { signal }).catch(() => null);
+    const before = [...topics.values()].map(rateOf);
+    rates = answer && new Map(answer.data.map((one) => [one.topic_name, one.records_in_per_s]));
+    if ([...topics.values()].some((topic, index) => rateOf(topic) !== before[index])) showRows();
   }
 
   const create = async () => {
