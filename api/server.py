@@ -86,6 +86,8 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
 
     `holder`: the process that holds a node of `kraft up --ephemeral`.
     """
+    if holder is None:  # else SIGHUP means that the holder is gone
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node has certificates to read again
     options = _parse(arguments)
     try:
         config, warnings = load_config(options.config, os.environ, _overrides(options))
@@ -296,6 +298,8 @@ class _Process:
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._on_signal, number)
+        if self._holder is None:
+            self._loop.add_signal_handler(signal.SIGHUP, self._certificates.reload)
         config = self._config
         try:
             await self._node.start_quorum()

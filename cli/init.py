@@ -68,6 +68,7 @@ def init(*, hosts: str | None, output: str, settings: tuple[str, ...]) -> None:
             f"kraft: client.properties was missing: admin gets a new password when you have copied "
             f"{display_path(first.directory)} to {first.host}, run install there, and restarted kraft"
         )
+    host_folders.update_service_files(cluster)
     known = {node.host for node in cluster.nodes}
     renewed = host_folders.renew(cluster, chosen)
     if new := [host for host in chosen if host.name not in known]:

@@ -3,7 +3,7 @@
 Layout: `kraft-hosts/HOST/` with all that its `install` needs, `kraft-hosts/security/` with `ca.pem` and `ca.key`, and
 `kraft-hosts/client.properties`. The hosts' `server.properties` are the only record of ids and addresses.
 
-Invariants: a folder appears whole or not at all. An existing host keeps its settings; only its certificate changes.
+Invariants: a folder appears whole or not at all. An existing host keeps its settings.
 """
 
 import shutil
@@ -127,6 +127,12 @@ def renew(cluster: LocalCluster, hosts: Sequence[Host]) -> list[LocalNode]:
     return renewed
 
 
+def update_service_files(cluster: LocalCluster) -> None:
+    """Give each host the unit and the installer of this release."""
+    for node in cluster.nodes:
+        _write_service_files(cluster, node)
+
+
 def replace_lost_password(cluster: LocalCluster) -> bool:
     """Give the administrator a new password if the file with the old one is gone; returns whether it was.
 
@@ -183,6 +189,11 @@ def _write_node(cluster: LocalCluster, node: LocalNode, common: Sequence[str]) -
     title = f"# Node {node.node_id} on {node.host}, by `kraft init`. Restart the node after a change."
     text = "\n".join([title, *own, "", "# the same for all nodes", *shared, ""])
     node.config_file.write_text(text, encoding="utf-8")
+    _write_service_files(cluster, node)
+
+
+def _write_service_files(cluster: LocalCluster, node: LocalNode) -> None:
+    chosen = PLACES | _settings(node)
     voters = sum(other.is_voter for other in cluster.nodes)
     directories = [
         folder

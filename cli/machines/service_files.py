@@ -1,5 +1,6 @@
 """The systemd unit of a host, and the script that installs its node: text only, with the paths that both use."""
 
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -22,10 +23,11 @@ StartLimitIntervalSec=0
 Type=notify
 User={USER}
 ExecStart={PROGRAM}/bin/kraft node -c {CONFIGURATION}/server.properties{{options}}
+ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 Restart=on-failure
 RestartSec=5
-# the configuration or a data directory is wrong: a restart would not help
-RestartPreventExitStatus=2
+# a restart would not help: the configuration or a data directory is wrong (2), or the program can't be run (203)
+RestartPreventExitStatus=2 203
 # after a crash a node checks its newest segments before it serves
 TimeoutStartSec=infinity
 TimeoutStopSec=45
@@ -47,7 +49,9 @@ ProtectHostname=yes
 ProtectKernelLogs=yes
 ProtectKernelModules=yes
 ProtectKernelTunables=yes
-ProtectSystem=strict
+# not strict, so that only server.properties names the disks; the user can write to its own folders only
+ProtectSystem=full
+ReadOnlyPaths={PROGRAM}
 {{writable}}RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
 RestrictNamespaces=yes
 RestrictRealtime=yes
@@ -75,7 +79,8 @@ esac
 
 getent passwd {USER} >/dev/null || useradd --system --user-group --home-dir {DATA} --shell /usr/sbin/nologin {USER}
 install -d -m 750 -o root -g {USER} {CONFIGURATION}
-install -d -m 750 -o {USER} -g {USER} {{data}}
+install -d -m 750 -o {USER} -g {USER} {DATA}
+chmod -R a+rX {PROGRAM} # pip follows root's umask
 
 # The first sets the password of admin. The others begin the cluster of a single voter, which keeps those that it has.
 for file in first-user.json formation.properties meta.properties; do
@@ -86,22 +91,28 @@ done
 
 install -m 640 -o root -g {USER} ca.pem certificate.key certificate.pem {CONFIGURATION}
 if [ ! -e {CONFIGURATION}/server.properties ]; then
+    install -d -m 750 -o {USER} -g {USER} {{data}}
     install -m 640 -o root -g {USER} server.properties {CONFIGURATION}
 elif ! cmp -s server.properties {CONFIGURATION}/server.properties; then
     echo "install: keeps {CONFIGURATION}/server.properties, which differs from the new one"
 fi
 install -m 644 {UNIT} /etc/systemd/system/{UNIT}
 systemctl daemon-reload
-systemctl enable --now {UNIT}
+systemctl enable {UNIT}
+systemctl start {UNIT} || {{{{
+    journalctl --unit {UNIT} --lines 10 --output cat --no-pager >&2 || true
+    fail "the node did not start; mend that, and run: systemctl restart {UNIT}"
+}}}}
 """
 
 
 def unit_text(node_id: int, *, may_format: bool, directories: Sequence[str]) -> str:
     """The unit. `may_format`: the node may start with an empty disk; `directories`: data outside `DATA`."""
-    writable = f"ReadWritePaths={' '.join(directories)}\n" if directories else ""
+    protected = [folder for folder in directories if folder.startswith(("/usr/", "/etc/"))]
+    writable = "".join(f'ReadWritePaths="-{folder}"\n' for folder in protected)
     return _UNIT_TEXT.format(node_id=node_id, options=" --format" if may_format else "", writable=writable)
 
 
 def installer_text(node_id: int, *, directories: Sequence[str]) -> str:
     """The script `install`; it needs the other files of the host's folder beside it."""
-    return _INSTALLER_TEXT.format(node_id=node_id, data=" ".join([DATA, *directories]))
+    return _INSTALLER_TEXT.format(node_id=node_id, data=shlex.join([DATA, *directories]))

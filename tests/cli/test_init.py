@@ -57,7 +57,8 @@ def test_run_again_it_adds_a_host_and_changes_no_other(kraft, away):
     config = settings(hosts / "kafka4")
     assert (False, 3) == (config.is_voter, len(config.voters))
     assert ["/disk1/kraft", "/disk2/kraft"] == [str(path) for path in config.log_directories]
-    assert "ReadWritePaths=/disk1/kraft /disk2/kraft\n" in (hosts / "kafka4/kraft.service").read_text()
+    assert "/disk" not in (hosts / "kafka4/kraft.service").read_text(), "a unit fails to start without its paths"
+    assert "/disk1/kraft /disk2/kraft\n" in (hosts / "kafka4/install").read_text()
     assert not (hosts / "kafka4" / FORMATION_PROPERTIES).exists()
     assert "kafka4:9092" in read_client_properties(hosts / "client.properties").bootstrap_servers
 

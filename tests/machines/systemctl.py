@@ -101,7 +101,7 @@ def main():
     for name in [name.removesuffix(".service") for name in names]:
         if action in ("stop", "restart"):
             stop(name)
-        if action in ("start", "restart", "enable"):
+        if action in ("start", "restart"):
             start(name)
 
 
