@@ -16,7 +16,7 @@ from typing import Final
 
 from broker.access.login_credentials import LoginCredentials
 from metadata.access.access_state import AccessState
-from metadata.access.credentials import Credentials, ScramCredential, ScramMechanism
+from metadata.access.credentials import MIN_ITERATIONS, Credentials, ScramCredential, ScramMechanism
 from metadata.access.scram import credentials_of, is_password
 from wire.errors import ErrorCode, RefusedError
 
@@ -64,9 +64,9 @@ class Passwords:
             running.add_done_callback(partial(self._on_checked, key, address))
         return await asyncio.shield(running)
 
-    async def new_credentials(self, password: str) -> Credentials:
+    async def new_credentials(self, password: str, *, iterations: int = MIN_ITERATIONS) -> Credentials:
         """Credentials with a new salt for all mechanisms; computed beside the checks."""
-        make = partial(credentials_of, password, salt=secrets.token_bytes(SALT_BYTES))
+        make = partial(credentials_of, password, salt=secrets.token_bytes(SALT_BYTES), iterations=iterations)
         return await asyncio.get_running_loop().run_in_executor(self._executor_of_checks(), make)
 
     def close(self) -> None:

@@ -4,6 +4,7 @@ It looks into the local cluster's folder, then asks the broker over Kafka's prot
 default distance between the two ports.
 """
 
+import re
 import socket
 from collections.abc import Iterator
 from typing import Any, Final
@@ -22,10 +23,11 @@ HTTP_LISTENERS: Final = ("advertised.http.listeners", "http.listeners")
 _ANY_ADDRESS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - read, not bound
 
 
-def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False) -> list[Server]:
+def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False, has_login: bool = False) -> list[Server]:
     """The HTTP listeners behind `host[:port],...` of Kafka listeners; an address with a scheme is an HTTP listener.
 
     An encrypted Kafka listener can't be asked without a login, so its HTTP listener is expected at the usual distance.
+    In the container image the settings name it.
     """
     given = [text.strip() for text in bootstrap_servers.split(",") if text.strip()]
     if not given:
@@ -35,8 +37,9 @@ def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False) -> list[
         if "://" in text:
             found[parse_server(text)] = None
             continue
-        host, port = _kafka_address(text)
-        found.update(dict.fromkeys(_find_servers(host, port, is_encrypted=is_encrypted)))
+        host, port = kafka_address(text)
+        own = _container_server(host, port) if is_encrypted or has_login else None
+        found.update(dict.fromkeys([own] if own else _find_servers(host, port, is_encrypted=is_encrypted)))
     if not found:
         raise Failure(
             f"no HTTP listener of kraft found behind {bootstrap_servers}: is the cluster up? Name one, such as "
@@ -46,12 +49,19 @@ def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False) -> list[
     return list(found)
 
 
-def _kafka_address(text: str) -> tuple[str, int]:
+def kafka_address(text: str) -> tuple[str, int]:
+    """Host and port of a Kafka listener; `:9092` is on this machine, as for Java."""
     try:
-        server = parse_server(text)
+        server = parse_server(f"localhost{text}" if re.fullmatch(":[0-9]+", text) else text)
     except Failure:
         raise Failure(f"{text}: expected host:port of a broker, such as localhost:9092", ExitCode.USAGE) from None
     return server.host, server.port if text.rpartition(":")[2].isdecimal() else FIRST_KAFKA_PORT
+
+
+def _container_server(host: str, port: int) -> Server | None:
+    from cli.kafka_tools.image import own_server  # noqa: PLC0415 - slow to import, and rarely needed
+
+    return own_server(host, port)
 
 
 def _find_servers(host: str, port: int, *, is_encrypted: bool) -> Iterator[Server]:
@@ -88,13 +98,13 @@ def _http_listeners(host: str, port: int) -> str:
     from wire.messages.metadata import MetadataRequest  # noqa: PLC0415 - as above
 
     with socket.create_connection((host, port), timeout=TIMEOUT_S) as connection:
-        brokers = _send(connection, ApiKey.METADATA, METADATA_VERSION, MetadataRequest(topics=[])).brokers
+        brokers = send_request(connection, ApiKey.METADATA, METADATA_VERSION, MetadataRequest(topics=[])).brokers
         broker_id = min(brokers, key=lambda broker: broker.port != port).node_id if brokers else 0
         resource = DescribeConfigsResource(
             resource_type=BROKER, resource_name=str(broker_id), configuration_keys=list(HTTP_LISTENERS)
         )
         request = DescribeConfigsRequest(resources=[resource])
-        answer = _send(connection, ApiKey.DESCRIBE_CONFIGS, DESCRIBE_CONFIGS_VERSION, request)
+        answer = send_request(connection, ApiKey.DESCRIBE_CONFIGS, DESCRIBE_CONFIGS_VERSION, request)
     values = {entry.name: entry.value for result in answer.results for entry in result.configs}
     for name in HTTP_LISTENERS:
         if value := values.get(name):
@@ -102,7 +112,8 @@ def _http_listeners(host: str, port: int) -> str:
     raise ValueError(f"the broker at {host}:{port} has no {HTTP_LISTENERS[-1]}")
 
 
-def _send(connection: socket.socket, api_key: int, version: int, request: Any) -> Any:
+def send_request(connection: socket.socket, api_key: int, version: int, request: Any) -> Any:
+    """Return the answer; raises OSError, or ValueError for one that is not Kafka's."""
     from wire.connection import ClientConnection  # noqa: PLC0415 - as above
 
     wire = ClientConnection("kraft-shims", RESPONSE_BYTES_MAX)

@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 import click
@@ -38,13 +39,14 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
         envvar="KRAFT_COMMAND_CONFIG",
         help="Client properties: security.protocol, sasl.jaas.config, ssl.truststore.location (PEM).",
         expose_value=False,
-        callback=_remember_config,
+        callback=remember_config,
     )
     return by_broker(by_config(by_zookeeper(function)))
 
 
-def _remember_config(context: click.Context, _: click.Parameter, value: str | None) -> None:
-    context.meta[_COMMAND_CONFIG] = value
+def remember_config(context: click.Context, _: click.Parameter, value: str | None) -> None:
+    """The callback of each option that names the client properties; the first that is given counts."""
+    context.meta[_COMMAND_CONFIG] = context.meta.get(_COMMAND_CONFIG) or value
 
 
 def command_config() -> str | None:
@@ -61,7 +63,8 @@ def chosen_servers(bootstrap_server: str | None, zookeeper: str | None) -> list[
     if bootstrap_server is None:
         return None
     chosen = chosen_access(Invocation(command_config=command_config()))
-    return with_access(http_servers(bootstrap_server, is_encrypted=chosen.is_encrypted), readable_cluster(), chosen)
+    found = http_servers(bootstrap_server, is_encrypted=chosen.is_encrypted, has_login=chosen.login is not None)
+    return with_access(found, readable_cluster(), chosen)
 
 
 def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
@@ -73,20 +76,22 @@ def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
     return arguments
 
 
+def client_of(chosen: Sequence[Server] | None) -> closing[HttpClient]:
+    """A client of these servers, or of those that `kraft` finds by default."""
+    usual = Invocation(
+        bootstrap_servers=os.environ.get("KRAFT_BOOTSTRAP_SERVER") or None, command_config=command_config()
+    )
+    return closing(HttpClient(chosen or servers(usual)))
+
+
 def matching_topics(chosen: Sequence[Server] | None, pattern_text: str, *, exclude_internal: bool = False) -> list[str]:
     """The topics whose whole name matches, sorted: a regular expression in which a comma means "or", as in Kafka."""
     try:
         pattern = re.compile(pattern_text.strip("'\"").replace(",", "|"))
     except re.error as error:
         raise click.UsageError(f"{pattern_text}: not a regular expression: {error}") from None
-    usual = Invocation(
-        bootstrap_servers=os.environ.get("KRAFT_BOOTSTRAP_SERVER") or None, command_config=command_config()
-    )
-    client = HttpClient(chosen or servers(usual))
-    try:
+    with client_of(chosen) as client:
         found = client.get_list(f"{CLUSTER}/topics")
-    finally:
-        client.close()
     names = (str(entry["topic_name"]) for entry in found if not (exclude_internal and entry.get("is_internal")))
     return sorted(name for name in names if pattern.fullmatch(name))
 

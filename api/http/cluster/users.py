@@ -1,6 +1,6 @@
 """`C/users`: who may log in, with Kafka's SCRAM mechanisms, PLAIN and HTTP's Basic. No answer has a password.
 
-A new password replaces the credentials of all mechanisms at once.
+A new password replaces the credentials of all mechanisms at once, unless the request names one.
 """
 
 from typing import Annotated, Final
@@ -10,12 +10,13 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.protocol.answers import Listing, Resource
+from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of
+from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster, path_text
 from api.http.routing.resources import Links
-from metadata.access.credentials import Credentials
+from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, Credentials, ScramMechanism
 from metadata.access.user_names import check_password, check_user_name
 from metadata.requests import AlterUserRequest
 
@@ -25,6 +26,10 @@ PasswordField = Annotated[str, Meta(max_length=PASSWORD_CHARACTERS_MAX)]
 
 class NewPassword(Struct, forbid_unknown_fields=True):
     password: PasswordField
+    mechanism: ScramMechanism | None = None
+    """Set the password for this mechanism only, and create the user if there is none."""
+    iterations: Annotated[int, Meta(ge=MIN_ITERATIONS, le=MAX_ITERATIONS)] = MIN_ITERATIONS
+    """How often the password is hashed."""
 
     def __repr__(self) -> str:
         return "NewPassword()"
@@ -38,10 +43,17 @@ class NewUser(Struct, forbid_unknown_fields=True):
         return f"NewUser({self.user_name!r})"
 
 
+class DeletionQuery(Query):
+    mechanism: ScramMechanism | None = None
+    """Delete the password for this mechanism only; the user is deleted with the last one."""
+
+
 class UserData(Resource, tag="KraftUser"):
     user_name: str
     mechanisms: list[str]
     """The SASL mechanisms that the user can log in with."""
+    iterations: dict[str, int]
+    """For each of them, how often the password is hashed."""
 
 
 class UserDataList(Listing, tag="KraftUserList"):
@@ -71,23 +83,38 @@ async def put_password(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
     new = await json_body_of(request, NewPassword)
-    credentials = await _credentials(context, new.password)
-    await context.admin(AlterUserRequest(name=path_text(request, "user"), credentials=credentials, exists=True))
+    name, credentials = path_text(request, "user"), await _credentials(context, new.password, new.iterations)
+    if new.mechanism is None:
+        await context.admin(AlterUserRequest(name=name, credentials=credentials, exists=True))
+    else:
+        check_user_name(name, for_http=False)
+        changed = {new.mechanism: credentials[new.mechanism]}
+        await context.admin(AlterUserRequest(name=name, credentials=changed, replaces=False))
     return no_content()
 
 
 async def delete_user(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
-    await context.admin(AlterUserRequest(name=path_text(request, "user"), credentials={}, exists=True))
+    mechanism = query_of(request, DeletionQuery).mechanism
+    deleted = {} if mechanism is None else {mechanism: None}
+    name = path_text(request, "user")
+    await context.admin(AlterUserRequest(name=name, credentials=deleted, exists=True, replaces=not deleted))
     return no_content()
 
 
-async def _credentials(context: Context, password: str) -> Credentials:
+async def _credentials(context: Context, password: str, iterations: int = MIN_ITERATIONS) -> Credentials:
     check_password(password)
-    return await context.node.passwords.new_credentials(password)
+    return await context.node.passwords.new_credentials(password, iterations=iterations)
 
 
 def _user(links: Links, name: str, credentials: Credentials) -> UserData:
     metadata = links.metadata(f"/users/{quote(name, safe='')}")
-    return UserData(metadata=metadata, cluster_id=links.cluster_id, user_name=name, mechanisms=sorted(credentials))
+    iterations = {mechanism.value: credentials[mechanism].iterations for mechanism in sorted(credentials)}
+    return UserData(
+        metadata=metadata,
+        cluster_id=links.cluster_id,
+        user_name=name,
+        mechanisms=list(iterations),
+        iterations=iterations,
+    )

@@ -132,6 +132,7 @@ def _users() -> list[Route]:
             needs=ALTER_CLUSTER,
             name="deleteKraftUser",
             summary="Delete a user. ACLs and quotas of that name stay.",
+            query=users.DeletionQuery,
             answers={204: None},
         ),
     ]

@@ -1,0 +1,192 @@
+"""`kafka-configs` as a shim: settings of topics, credentials of users, and quotas of users, clients and addresses."""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
+from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
+from cli.terminal.invocation import CONTEXT_SETTINGS
+
+QUOTA_FIELDS: Final = {"users": "user", "clients": "client_id", "ips": "ip"}
+NOUNS: Final = {"user": "user-principal", "client_id": "client-id", "ip": "ip"}
+_NAMING: Final = {"--topic": "topics", "--user": "users", "--client": "clients", "--ip": "ips"}
+_DEFAULTS: Final = {"--user-defaults": "users", "--client-defaults": "clients", "--ip-defaults": "ips"}
+_CHANGE: Final = re.compile(r"\s*([^=,\s]+)\s*=\s*(\[.*?\]|[^,]*?)\s*(?:,|\Z)", re.DOTALL)
+EVERY: Final = ""
+
+Entities = dict[str, str | None]
+"""Names by type: None is the default entity, `EVERY` stands for a type without a name."""
+
+
+@click.command(context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True})
+@bootstrap_options
+@click.option("--alter", "action", flag_value="alter", help="Change settings.")
+@click.option("--describe", "action", flag_value="describe", help="List settings.")
+@click.option("--add-config", "added", metavar="K1=V1,K2=[V2,V3]", multiple=True)
+@click.option("--delete-config", "deleted", metavar="K1,K2", multiple=True)
+@click.option("--all", "with_defaults", is_flag=True, help="With --describe of topics: inherited settings too.")
+@click.option("--force", is_flag=True, expose_value=False, help="Accepted: this tool never asks.")
+@click.argument("naming", metavar="ENTITY", nargs=-1, type=click.UNPROCESSED)
+def kafka_configs(
+    *,
+    bootstrap_server: str | None,
+    zookeeper: str | None,
+    action: str | None,
+    added: tuple[str, ...],
+    deleted: tuple[str, ...],
+    with_defaults: bool,
+    naming: tuple[str, ...],
+) -> None:
+    """Show and change settings of topics, SCRAM credentials of users, and quotas.
+
+    ENTITY is --entity-type topics|users|clients|ips with --entity-name NAME or --entity-default; or --topic, --user,
+    --client or --ip with a name; or --user-defaults, --client-defaults or --ip-defaults.
+    """
+    entities = _entities(naming)
+    changes = _changes(added, deleted)
+    if action is None or bool(changes) != (action == "alter"):
+        raise click.UsageError("Give --describe, or --alter with --add-config or --delete-config.")
+    if changes and EVERY in entities.values():
+        raise click.UsageError("--alter needs --entity-name or --entity-default for each --entity-type.")
+    with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
+        if (topic := entities.get("topics")) is None:
+            _alter_clients(client, entities, changes) if changes else _describe_clients(client, entities)
+        elif changes:
+            _alter_topic(client, topic, changes)
+        else:
+            _describe_topics(client, topic, with_defaults=with_defaults)
+    if changes:
+        named = ", ".join(f"{kind[:-1]} {name or '(default)'}" for kind, name in entities.items())
+        click.echo(f"Completed updating config for {named}.")
+
+
+def _entities(arguments: Sequence[str]) -> Entities:
+    """Click does not keep the order of options, by which names belong to types."""
+    words = iter([word for one in arguments for word in (one.split("=", 1) if one.startswith("--") else [one])])
+    types: list[str] = []
+    names: list[str | None] = []
+    entities: Entities = {}
+    for option in words:
+        if option == "--entity-default":
+            names.append(None)
+        elif option in _DEFAULTS:
+            entities[_DEFAULTS[option]] = None
+        elif option not in ("--entity-type", "--entity-name", *_NAMING):
+            raise click.UsageError(f"No such option: {option}")
+        elif not (value := next(words, "")):
+            raise click.UsageError(f"{option} needs a value.")
+        elif option in _NAMING:
+            entities[_NAMING[option]] = value
+        elif option == "--entity-type":
+            types.append(value)
+        else:
+            names.append(value)
+    if len(names) > len(types) or len({*types, *entities}) < len(types) + len(entities):
+        raise click.UsageError("Give each --entity-type once, with at most one --entity-name or --entity-default.")
+    entities |= dict(zip(types, [*names, *[EVERY] * len(types)], strict=False))
+    _check_types(entities)
+    return entities
+
+
+def _check_types(entities: Entities) -> None:
+    if set(entities) not in ({"topics"}, {"users"}, {"clients"}, {"users", "clients"}, {"ips"}):
+        raise click.UsageError("--entity-type must be topics, users, clients, ips, or users together with clients.")
+    if entities == {"topics": None}:
+        raise click.UsageError("Topics have no --entity-default: name one.")
+
+
+def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | None]:
+    """New values as they are written, in their brackets; None deletes."""
+    changes: dict[str, str | None] = {key.strip(): None for text in deleted for key in text.split(",") if key.strip()}
+    for text in added:
+        position = 0
+        while position < len(text):
+            if (found := _CHANGE.match(text, position)) is None:
+                raise click.UsageError("--add-config: expected k1=v1,k2=[v2,v3]; a list stands in brackets.")
+            if found[1] in changes:
+                raise click.UsageError(f"{found[1]} is changed twice: name it once.")
+            changes[found[1]], position = found[2], found.end()
+    return changes
+
+
+# -- topics ------------------------------------------------------------------------------------------------------------
+
+
+def _alter_topic(client: HttpClient, topic: str, changes: Mapping[str, str | None]) -> None:
+    data = [
+        {"name": key, "operation": "DELETE"}
+        if value is None
+        else {"name": key, "operation": "SET", "value": value.removeprefix("[").removesuffix("]")}
+        for key, value in changes.items()
+    ]
+    client.send("POST", f"{CLUSTER}/topics/{segment(topic)}/configs:alter", {"data": data}, repeatable=True)
+
+
+def _describe_topics(client: HttpClient, topic: str, *, with_defaults: bool) -> None:
+    for name in [topic] if topic else sorted(one["topic_name"] for one in client.get_list(f"{CLUSTER}/topics")):
+        found = client.get_list(f"{CLUSTER}/topics/{segment(name)}/configs")
+        click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for topic {name} are:")
+        for one in found:
+            if with_defaults or one["source"] == "DYNAMIC_TOPIC_CONFIG":
+                synonyms = ", ".join(f"{s['source']}:{s['name']}={s['value']}" for s in one.get("synonyms", ()))
+                click.echo(f"  {one['name']}={one['value']} sensitive=false synonyms={{{synonyms}}}")
+
+
+# -- users, clients and addresses --------------------------------------------------------------------------------------
+
+
+def _alter_clients(client: HttpClient, entities: Entities, changes: Mapping[str, str | None]) -> None:
+    if changes.keys().isdisjoint(MECHANISMS):
+        entity = {QUOTA_FIELDS[kind]: name for kind, name in entities.items()}
+        limits = {key: None if value is None else _number(key, value) for key, value in changes.items()}
+        document = {"data": [{"entity": entity, "limits": limits}]}
+        client.send("POST", f"{CLUSTER}/quotas:alter", document, repeatable=True)
+    elif len(entities) == 1 and (user := entities.get("users")) and changes.keys() <= set(MECHANISMS):
+        _alter_credentials(client, user, changes)
+    else:
+        raise click.UsageError("SCRAM credentials belong to one named user, and are changed without other settings.")
+
+
+def _number(key: str, text: str) -> float:
+    if not re.fullmatch(r"[0-9]+(\.[0-9]*)?([eE][0-9]{1,2})?", text):
+        raise click.UsageError(f"--add-config {key}: a quota is a number, and a credential {' or '.join(MECHANISMS)}.")
+    return int(text) if text.isdecimal() else float(text)
+
+
+def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str | None]) -> None:
+    """Add before deleting, so that a user who changes the mechanism exists all the time."""
+    path = f"{CLUSTER}/users/{segment(user)}"
+    added = [
+        parse_scram("--add-config", f"{key}={value}", known=("password", "iterations"))
+        for key, value in changes.items()
+        if value is not None
+    ]
+    if not all("password" in one.parts for one in added):
+        raise click.UsageError("--add-config: a credential needs a password: 'SCRAM-SHA-512=[password=secret]'.")
+    for one in added:
+        document = {"password": one.parts["password"], "mechanism": one.mechanism.value, "iterations": one.iterations}
+        client.send("PUT", f"{path}/password", document, repeatable=True)
+    for mechanism in [key for key, value in changes.items() if value is None]:
+        client.send("DELETE", f"{path}?mechanism={mechanism}", None)
+
+
+def _describe_clients(client: HttpClient, entities: Entities) -> None:
+    wanted = {QUOTA_FIELDS[kind]: name for kind, name in entities.items()}
+    for quota in client.get_list(f"{CLUSTER}/quotas"):
+        entity: dict[str, Any] = quota["entity"]
+        if entity.keys() == wanted.keys() and all(wanted[key] in (EVERY, entity[key]) for key in entity):
+            whom = ", ".join(
+                f"the default {NOUNS[key]}" if name is None else f"{NOUNS[key]} '{name}'"
+                for key, name in entity.items()
+            )
+            limits = ", ".join(f"{key}={float(value)}" for key, value in quota["limits"].items())
+            click.echo(f"Quota configs for {whom} are {limits}")
+    if wanted.keys() == {"user"}:
+        for user in client.get_list(f"{CLUSTER}/users"):
+            if wanted["user"] in (EVERY, user["user_name"]):
+                listed = ", ".join(f"{key}=iterations={user['iterations'][key]}" for key in user["mechanisms"])
+                click.echo(f"SCRAM credential configs for user-principal '{user['user_name']}' are {listed}")

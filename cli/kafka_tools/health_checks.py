@@ -1,0 +1,134 @@
+"""The tools that compose files use as health checks: each exits with 0 only if the cluster answers.
+
+`kafka-broker-api-versions` and `kafka-cluster` ask the Kafka listener itself, which needs no rights for that. With a
+login or TLS they get the brokers over HTTP, where the shims can log in.
+"""
+
+import re
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+import click
+
+from cli.client.http_client import CLUSTER, trusting_context
+from cli.client.login import ServerAccess, chosen_access
+from cli.kafka_tools.bootstrap import kafka_address, send_request
+from cli.kafka_tools.options import (
+    bootstrap_arguments,
+    bootstrap_options,
+    chosen_servers,
+    client_of,
+    command_config,
+    remember_config,
+)
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
+from wire.messages import ApiKey
+from wire.messages.api_versions import ApiVersionsRequest
+from wire.messages.metadata import MetadataRequest
+
+TIMEOUT_S: Final = 10.0
+METADATA_VERSION: Final = 2
+"""The first with the cluster's id."""
+
+
+class Broker(NamedTuple):
+    broker_id: int
+    host: str
+    port: int
+    rack: str | None
+
+
+@click.command(context_settings=CONTEXT_SETTINGS)
+@bootstrap_options
+def kafka_broker_api_versions(*, bootstrap_server: str | None, zookeeper: str | None) -> None:
+    """List the APIs of each broker in service, with their versions."""
+    names = {key.value: key.name.title().replace("_", "") for key in ApiKey}
+    access = chosen_access(Invocation(command_config=command_config()))
+    for broker in _cluster(bootstrap_server, zookeeper)[1]:
+        title = f"{broker.host}:{broker.port} (id: {broker.broker_id} rack: {broker.rack or 'null'} isFenced: false)"
+        try:
+            with _connected(broker.host, broker.port, access) as connection:
+                apis = send_request(connection, ApiKey.API_VERSIONS, 0, ApiVersionsRequest()).api_keys
+        except (OSError, ValueError) as error:  # as in Kafka no failure: the address may be one for the host
+            click.echo(f"{title} -> ERROR: {error}")
+            continue
+        lines = [
+            f"\t{names.get(one.api_key, '')}({one.api_key}): {one.min_version} to {one.max_version}" for one in apis
+        ]
+        click.echo(f"{title} -> (\n" + ",\n".join(lines) + "\n)")
+
+
+@click.command(context_settings=CONTEXT_SETTINGS)
+@bootstrap_options
+@click.option("-b", "short_server", metavar="HOST:PORT[,...]", help="As --bootstrap-server.")
+@click.option(
+    "-c", "--config", metavar="FILE", expose_value=False, callback=remember_config, help="As --command-config."
+)
+@click.argument("action", type=click.Choice(["cluster-id"]), expose_value=False)
+def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_server: str | None) -> None:
+    """Print the cluster's id."""
+    click.echo(f"Cluster ID: {_cluster(bootstrap_server or short_server, zookeeper)[0]}")
+
+
+@click.command(context_settings=CONTEXT_SETTINGS)
+@bootstrap_options
+@click.option("--bootstrap-controller", metavar="HOST:PORT[,...]", help="Asks the usual listeners of these hosts.")
+@click.option("--status", "--replication", "--human-readable", is_flag=True, expose_value=False, help="Always shown.")
+@click.argument("action", type=click.Choice(["describe"]), expose_value=False)
+def kafka_metadata_quorum(
+    *, bootstrap_server: str | None, zookeeper: str | None, bootstrap_controller: str | None
+) -> list[str]:
+    """Describe the metadata quorum: kraft quorum status. Fails while the quorum has no leader."""
+    if bootstrap_controller is not None:
+        bootstrap_server = re.sub(r":[0-9]+\s*(?=,|$)", "", bootstrap_controller) or "localhost"
+    chosen = chosen_servers(bootstrap_server, zookeeper)
+    with client_of(chosen) as client:
+        if client.get(f"{CLUSTER}/quorum")["leader_id"] is None:
+            raise Failure("the metadata quorum has no leader: start a majority of its voters", ExitCode.UNAVAILABLE)
+    return [*bootstrap_arguments(chosen), "quorum", "status"]
+
+
+def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
+    """The cluster's id and its brokers in service; raises Failure if no server answers."""
+    access = chosen_access(Invocation(command_config=command_config()))
+    if bootstrap_server is None or "://" in bootstrap_server or access.login is not None or access.is_encrypted:
+        return _cluster_over_http(bootstrap_server, zookeeper)
+    reasons = []
+    for host, port in map(kafka_address, bootstrap_server.replace(",", " ").split() or [""]):
+        try:
+            with _connected(host, port, access) as connection:
+                found = send_request(connection, ApiKey.METADATA, METADATA_VERSION, MetadataRequest(topics=[]))
+        except (OSError, ValueError) as error:
+            reasons.append(f"{host}:{port}: {error}")
+        else:
+            return found.cluster_id, [Broker(one.node_id, one.host, one.port, one.rack) for one in found.brokers]
+    advice = "is the node up? A listener with a login or TLS needs --command-config"
+    raise Failure(f"no broker answers ({'; '.join(reasons)}): {advice}", ExitCode.UNAVAILABLE)
+
+
+def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
+    """The brokers have the addresses of the listener whose port was named, else of their first."""
+    with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
+        found = [one for one in client.get_list(f"{CLUSTER}/brokers") if not one["is_fenced"]]
+    if not found:
+        raise Failure("no broker is in service yet", ExitCode.UNAVAILABLE)
+    ports = set(map(int, re.findall(r":([0-9]+)\s*(?=,|$)", bootstrap_server or "")))
+    name = next((name for one in found for name, at in one["listeners"].items() if at["port"] in ports), None)
+    addresses = [(one, one["listeners"].get(name, one)) for one in found]
+    return found[0]["cluster_id"], [
+        Broker(one["broker_id"], at["host"], at["port"], one["rack"]) for one, at in addresses
+    ]
+
+
+@contextmanager
+def _connected(host: str, port: int, access: ServerAccess) -> Iterator[socket.socket]:
+    with socket.create_connection((host, port), timeout=TIMEOUT_S) as connection:
+        if not access.is_encrypted:
+            yield connection
+            return
+        context = trusting_context(access.authority_file, access.authority)
+        with context.wrap_socket(connection, server_hostname=host) as encrypted:
+            yield encrypted

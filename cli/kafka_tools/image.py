@@ -1,0 +1,40 @@
+"""What a shim knows when it runs in the container image: the settings of the node beside it."""
+
+import os
+import socket
+from pathlib import Path
+from typing import Final
+
+from broker.configuration.config_file import read_config_file
+from broker.configuration.config_values import ConfigError
+from broker.configuration.container_settings import ContainerSettings, container_settings
+from cli.client.bootstrap import LOOPBACK_HOSTS, Server
+
+START_SCRIPT: Final = Path("/etc/kafka/docker/launch")
+MOUNTED_SETTINGS: Final = Path("/mnt/shared/config/server.properties")
+
+
+def settings_file(named: Path | None = None) -> Path | None:
+    """Scripts name files that only the start script of Kafka's image would write; then the mounted one counts."""
+    return next((one for one in (named, MOUNTED_SETTINGS) if one is not None and one.exists()), None)
+
+
+def node_settings(file: Path | None) -> ContainerSettings:
+    """Raises ConfigError."""
+    in_file = {one.key: one.value for one in ([] if file is None else read_config_file(file))}
+    return container_settings(os.environ, in_file, socket.gethostname())
+
+
+def own_server(host: str, port: int) -> Server | None:
+    """The HTTP listener of this container, if the address is that of one of its Kafka listeners."""
+    if not START_SCRIPT.exists():
+        return None
+    try:
+        settings = node_settings(settings_file())
+    except ConfigError:
+        return None
+    advertised = {one.host for one in settings.listeners("advertised.listeners")}
+    if host not in {*LOOPBACK_HOSTS, socket.gethostname(), *advertised}:
+        return None
+    at = settings.http_listener
+    return Server(at.name, at.host, at.port) if port in {one.port for one in settings.listeners("listeners")} else None

@@ -1,0 +1,43 @@
+"""A credential as Kafka's tools take it: `SCRAM-SHA-512=[name=alice,password=secret]`. No message has a password."""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+import click
+
+from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism
+from metadata.access.user_names import check_password
+from wire.errors import RefusedError
+
+MECHANISMS: Final = tuple(map(str, ScramMechanism))
+_PART: Final = re.compile(r'\s*(\w+)=(?:"([^"]*)"\s*(?=,|\Z)|([^,]*))(?:,|\Z)')
+
+
+class ScramOption(NamedTuple):
+    mechanism: ScramMechanism
+    iterations: int
+    parts: Mapping[str, str]
+
+
+def parse_scram(option: str, text: str, *, known: Sequence[str]) -> ScramOption:
+    """Raises UsageError. A value with a comma stands in double quotes."""
+    mechanism, _, listed = text.strip().partition("=")
+    if mechanism not in MECHANISMS:
+        raise click.UsageError(f"{option}: a credential begins with {' or '.join(MECHANISMS)}, and then =[...].")
+    if listed.startswith("[") and listed.endswith("]"):
+        listed = listed[1:-1]
+    parts, position = {}, 0
+    while position < len(listed):
+        if (found := _PART.match(listed, position)) is None or found[1] not in known:
+            raise click.UsageError(f"{option}: expected {mechanism}=[KEY=VALUE,...] with the keys {', '.join(known)}.")
+        parts[found[1]], position = found[3] if found[2] is None else found[2], found.end()
+    iterations = parts.get("iterations", str(MIN_ITERATIONS))
+    if not re.fullmatch("[0-9]{1,9}", iterations) or not MIN_ITERATIONS <= int(iterations) <= MAX_ITERATIONS:
+        raise click.UsageError(f"{option}: iterations must be from {MIN_ITERATIONS} to {MAX_ITERATIONS}.")
+    try:
+        if "password" in parts:
+            check_password(parts["password"])
+    except RefusedError as refused:
+        raise click.UsageError(f"{option}: {refused.message}.") from None
+    return ScramOption(ScramMechanism(mechanism), int(iterations), parts)
