@@ -25,13 +25,15 @@ RUN pip wheel --no-cache-dir --no-deps --wheel-dir /wheel . \
 FROM ${PYTHON}
 COPY --from=build /opt/kraft /opt/kraft
 COPY scripts/container/docker /etc/kafka/docker
-# Testcontainers' modules for Confluent's images change files in /etc/confluent/docker.
+# Any user of group 0 can write, since OpenShift runs an image as a random one. Testcontainers' modules
+# for Confluent's images change files in /etc/confluent/docker.
 RUN useradd --create-home --uid 1000 appuser \
     && mkdir -p /etc/confluent /etc/kafka/secrets /mnt/shared/config /opt/kafka /var/lib/kafka/data \
     && cp -r /etc/kafka/docker /etc/confluent/docker \
     && ln -s /opt/kraft/share/kraft/shims /opt/kafka/bin \
-    && chown -R appuser:appuser /etc/confluent /etc/kafka /var/lib/kafka
-ENV PATH=/opt/kraft/bin:/opt/kafka/bin:$PATH
+    && chown -R appuser:0 /etc/confluent /etc/kafka /home/appuser /var/lib/kafka \
+    && chmod -R g=u /etc/confluent /etc/kafka /home/appuser /var/lib/kafka
+ENV HOME=/home/appuser PATH=/opt/kraft/bin:/opt/kafka/bin:$PATH
 USER 1000:1000
 WORKDIR /home/appuser
 EXPOSE 9092 8082

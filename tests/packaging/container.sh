@@ -4,6 +4,7 @@
 #     unshare --net --mount --uts --pid --fork --kill-child --mount-proc container.sh FOLDER ENVIRONMENT COMMAND...
 #
 # ENVIRONMENT is the virtual environment that stands for /opt/kraft. Needs root, and changes nothing else outside FOLDER.
+# CONTAINER_USER=UID:GID is Docker's --user.
 set -euo pipefail
 root=$1 environment=$2
 shift 2
@@ -19,7 +20,8 @@ printf '#!/bin/sh\nexec "%s/bin/python" "$@"\n' "$environment" >"$root/opt/kraft
 chmod +x "$root/opt/kraft/bin/python"
 ln -s "$environment/bin/kraft" "$root/opt/kraft/bin/kraft"
 ln -s "$("$environment/bin/kraft" shims)" "$root/opt/kafka/bin"
-chown -R 1000:1000 "$root"/{etc/kafka,etc/confluent,var/lib/kafka,home}
+chown -R 1000:0 "$root"/{etc/kafka,etc/confluent,var/lib/kafka,home}
+chmod -R g=u "$root"/{etc/kafka,etc/confluent,var/lib/kafka,home}
 
 hostname 3f1d2c
 ip link set lo up
@@ -27,4 +29,6 @@ ip addr add 10.213.79.2/32 dev lo
 for folder in etc opt var/lib; do mount --bind "$root/$folder" "/$folder"; done
 cd "$root/home"
 # The capability lets the user start an interpreter below /root.
-exec setpriv --reuid=1000 --regid=1000 --clear-groups --inh-caps=+dac_read_search --ambient-caps=+dac_read_search "$@"
+user=${CONTAINER_USER:-1000:1000}
+exec setpriv --reuid="${user%:*}" --regid="${user#*:}" --clear-groups \
+    --inh-caps=+dac_read_search --ambient-caps=+dac_read_search "$@"
