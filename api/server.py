@@ -34,6 +34,7 @@ from broker.access.first_user import create_first_user
 from broker.configuration import descriptors
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError, format_endpoint
+from broker.configuration.jaas import jaas_users
 from broker.configuration.meta_properties import (
     Formation,
     MetaProperties,
@@ -47,11 +48,13 @@ from broker.configuration.meta_properties import (
 )
 from broker.configuration.node_config import NodeConfig
 from broker.errors import ForeignMetadataError
+from broker.formation_users import create_users, drop_users, plan_users, with_credentials
 from broker.machine import THIS_MACHINE
 from broker.node import Node
 from broker.partition_fetches import READ_ALL_S
 from broker.voter_formation import VoterFormation, cluster_of_records
 from kraft.errors import DamagedError
+from metadata.access.credentials import Users
 from metadata.image import Endpoint
 from wire.errors import RefusedError
 
@@ -97,7 +100,8 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
             node_id=config.node_id, level=config.log_level, log_format=config.log_format, stream=sys.stderr
         )
         systemd = Systemd.of(os.environ if holder is None else {}, os.getpid())
-        if options.format_directory:
+        is_new = options.format_directory and read_meta_properties(config.node_directory) is None
+        if is_new:
             _format(config, systemd)
         identity, formation = _identity(config, may_be_empty=options.format_directory)
     except ConfigError as error:
@@ -115,7 +119,9 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
             "insecure.listeners=true: anyone who can reach this node's listeners can read and delete everything"
         )
     try:
-        serve = _serve(config, tls, identity, formation, holder, systemd=systemd, ready_line=options.ready_line)
+        serve = _serve(
+            config, tls, identity, formation, holder, systemd=systemd, ready_line=options.ready_line, is_new=is_new
+        )
         return asyncio.run(serve)
     except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
         if (message := full_disk_message(error, config)) is not None:
@@ -153,9 +159,9 @@ def _format(config: NodeConfig, systemd: Systemd) -> None:
     The only voter of a cluster forms it. Several voters form it together, and one with an empty directory joins the
     others again if a majority of them has data (`broker/formation_rules.py`).
     """
-    if read_meta_properties(config.node_directory) is not None:
-        return
     try:
+        if config.is_voter:
+            plan_users(config.node_directory, with_credentials(jaas_users(config.jaas, os.environ)))
         if set(config.voters) == {config.node_id}:
             _form_alone(config)
         elif config.cluster_id is None:
@@ -169,6 +175,8 @@ def _format(config: NodeConfig, systemd: Systemd) -> None:
             config.node_directory.mkdir(parents=True, exist_ok=True)
             identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
             write_meta_properties(config.node_directory, identity)
+        if read_formation(config.node_directory) is None:  # the node joins a cluster
+            drop_users(config.node_directory)
     except OSError as error:
         if (message := full_disk_message(error, config)) is not None:
             raise StartError(message) from None
@@ -253,11 +261,12 @@ async def _serve(
     *,
     systemd: Systemd,
     ready_line: str | None,
+    is_new: bool,
 ) -> int:
     process = _Process(config, tls, identity, formation, holder, systemd=systemd, ready_line=ready_line)
     try:
         await process.start()
-        return await process.run()
+        return await process.run(is_new=is_new)
     finally:
         await process.stop()
 
@@ -368,18 +377,21 @@ class _Process:
                 raise StartError(_cannot_listen("HTTP", str(at), error)) from error
             self._listeners.append(listener)
 
-    async def run(self) -> int:
-        """Run until a signal or a failure; returns the exit code."""
-        ready = self._loop.create_task(self._serve_when_ready())
+    async def run(self, *, is_new: bool) -> int:
+        """Run until a signal or a failure; returns the exit code. `is_new`: this process has formatted the node."""
+        admin = partial(self._node.admin, timeout_s=FIRST_USER_S)
+        users = self._loop.create_task(
+            create_users(self._config.node_directory, admin, self._known_users, is_forming=is_new)
+        )
+        ready = self._loop.create_task(self._serve_when_ready(users))
         stop = self._loop.create_task(self._stop_requested.wait())
         failed = self._loop.create_task(self._node.failed.wait())
         log_rotation = self._loop.create_task(self._rotate_log())
-        admin = partial(self._node.admin, timeout_s=FIRST_USER_S)
         renewal = self._loop.create_task(self._certificates.run())
         first_user = self._loop.create_task(create_first_user(self._config.node_directory, admin))
         watchdog = self._loop.create_task(self._systemd.keep_alive())
         await asyncio.wait({stop, failed}, return_when=asyncio.FIRST_COMPLETED)
-        for task in (ready, stop, failed, log_rotation, first_user, renewal, watchdog):
+        for task in (ready, stop, failed, log_rotation, users, first_user, renewal, watchdog):
             task.cancel()
         if (error := self._node.failure) is not None:
             if isinstance(error, ForeignMetadataError):
@@ -411,12 +423,18 @@ class _Process:
         await self._node.stop()
         self._log.info("stopped")
 
-    async def _serve_when_ready(self) -> None:
-        """Answer Kafka clients once this broker is in service: its metadata could mislead them before."""
+    def _known_users(self) -> Users | None:
+        return None if self._node.broker_epoch is None else self._node.image.access.users
+
+    async def _serve_when_ready(self, users: asyncio.Task[None]) -> None:
+        """Answer Kafka clients once this broker is in service: its metadata could mislead them before.
+
+        A new cluster gets its `users` first, since a refused login is fatal to clients.
+        """
         log_at_s = self._loop.time() + NOT_READY_LOG_S
         alone_at_s = self._loop.time() + ALONE_S
         while reasons := self._node.readiness():
-            if self._node.can_answer_clients:
+            if self._node.can_answer_clients and users.done():
                 self._kafka.serve()
             if self._loop.time() >= log_at_s:
                 self._log.warning("not ready yet", reasons=reasons)
@@ -427,6 +445,7 @@ class _Process:
             elif self._loop.time() >= alone_at_s:
                 self._systemd.started("waits for other voters: the metadata quorum has no leader")
             await asyncio.sleep(READY_POLL_S)
+        await asyncio.wait([users], timeout=FIRST_USER_S)
         self._kafka.serve()
         self._systemd.started("ready")
         self._log.info(

@@ -41,10 +41,13 @@ async def create_first_user(directory: Path, admin: Admin) -> None:
     except (OSError, msgspec.DecodeError) as error:
         logger().error("first user not created", file=str(path), reason=str(error))
         return
-    while True:
-        if await _is_created(request, admin):
-            path.unlink(missing_ok=True)
-            return
+    await create_user(request, admin)
+    path.unlink(missing_ok=True)
+
+
+async def create_user(request: AlterUserRequest, admin: Admin) -> None:
+    """Repeat the request until the user exists."""
+    while not await _is_created(request, admin):  # noqa: ASYNC110 - the pause between two requests
         await asyncio.sleep(RETRY_S)
 
 

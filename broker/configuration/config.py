@@ -23,6 +23,7 @@ from broker.configuration.config_providers import ConfigProviders, is_of_provide
 from broker.configuration.config_rules import assemble
 from broker.configuration.config_values import ConfigError, Listener, split_list
 from broker.configuration.declaration import HIDDEN
+from broker.configuration.jaas import is_jaas
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
@@ -44,11 +45,14 @@ def load_config(
     """
     warnings: list[str] = []
     settings: dict[str, Setting] = {}
+    jaas: list[Setting] = []
     reported: dict[str, Setting] = {}
     unmet: list[str] = []
     for setting in _read_settings(None if file is None else Path(file), environ, overrides, warnings):
         if is_only_reported(setting.key):
             reported[setting.key] = setting
+        elif is_jaas(setting.key) and "user_" in setting.value:
+            jaas.append(setting)
         elif _is_known(setting, warnings):
             settings[setting.key] = _without_unit(setting)
     settings = with_valid_values(adapt_kafka_defaults(settings, warnings), unmet)
@@ -57,7 +61,7 @@ def load_config(
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
     stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
     unmet += unmet_prohibitions(settings | reported, config)
-    return replace(config, stated=stated, unmet_prohibitions=tuple(dict.fromkeys(unmet))), warnings
+    return replace(config, stated=stated, jaas=tuple(jaas), unmet_prohibitions=tuple(dict.fromkeys(unmet))), warnings
 
 
 def _read_settings(
@@ -114,7 +118,12 @@ def _from_environment(environ: Mapping[str, str], warnings: list[str]) -> list[S
             continue
         if (key := names.get(variable)) is not None:
             found.append(Setting(key, value, f"environment, {variable}"))
-        elif listener_key(name := _key_of(variable)) is not None or is_of_providers(name) or is_only_reported(name):
+        elif (
+            listener_key(name := _key_of(variable)) is not None
+            or is_of_providers(name)
+            or is_only_reported(name)
+            or is_jaas(name)
+        ):
             found.append(Setting(name, value, f"environment, {variable}"))
         elif variable.startswith(kafka_only):
             warnings.append(f"{variable} (environment) is a setting of Kafka that has no effect here")

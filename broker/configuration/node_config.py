@@ -12,6 +12,7 @@ from typing import Final
 from broker.access.listener_security import ListenerSecurity
 from broker.access.token_settings import TokenSettings
 from broker.configuration.address_limits import address_limits
+from broker.configuration.config_file import Setting
 from broker.configuration.config_values import (
     Integer,
     Listener,
@@ -265,6 +266,7 @@ class NodeConfig:
     producer_id_expiration_ms: int = dynamic_setting("producer.id.expiration.ms")
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # by topic key, as text; only what is set
     stated: Mapping[str, str] = field(default_factory=dict)  # all settings that are set, by key, as text
+    jaas: tuple[Setting, ...] = field(default=(), repr=False)  # those with users for a new cluster
 
     log_level: str = setting(
         "log.level", choice("debug", "info", "warning", "error"), "info",

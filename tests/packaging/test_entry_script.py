@@ -95,3 +95,63 @@ def test_without_settings_it_says_where_it_listens_is_healthy_and_stops(tmp_path
         os.kill(running.pid, signal.SIGTERM)
         running.process.communicate(timeout=10)
         assert 0 == running.process.returncode
+
+
+LOGINS = {
+    "KAFKA_ADVERTISED_LISTENERS": "CLIENTS://localhost:29094",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENTS:SASL_PLAINTEXT",
+    "KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN,SCRAM-SHA-256",
+    "KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "KAFKA_SUPER_USERS": "User:admin",
+    "CONTAINER_USER": "1000680000:0",
+}
+MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+USERS = f'{MODULE} username="admin" password="a b" user_admin="a b" user_bob="builder";'
+FIRST_USERS = {
+    "a setting": ({"KAFKA_LISTENER_NAME_CLIENTS_PLAIN_SASL_JAAS_CONFIG": USERS}, ""),
+    "a file": (
+        {"KAFKA_OPTS": "-Xss1m -Djava.security.auth.login.config=/etc/kafka/jaas.conf"},
+        f"echo 'KafkaServer {{ {USERS} }};' >/etc/kafka/jaas.conf",
+    ),
+    "kafka-storage": (
+        {},
+        (
+            "kafka-storage.sh format -t x -c /etc/kafka/kafka.properties --ignore-formatted"
+            " --add-scram 'SCRAM-SHA-256=[name=admin,password=a b]' -S 'SCRAM-SHA-256=[name=bob,password=builder]'"
+        ),
+    ),
+}
+TWO_STARTS = """
+set -e
+start() {{
+    {prepare}
+    /etc/kafka/docker/run >log 2>&1 & node=$!
+    until grep -q 'Kafka Server started' log; do kill -0 $node; sleep 0.05; done
+}}
+as() {{
+    printf 'security.protocol=SASL_PLAINTEXT\\nsasl.mechanism=PLAIN\\n' >client.properties
+    echo "sasl.jaas.config={module} username=admin password='$1';" >>client.properties
+    shift
+    "$@" --bootstrap-server :29094 --command-config client.properties
+}}
+start
+as 'a b' kafka-broker-api-versions.sh | grep -c 'Produce(0)'
+as 'a b' kafka-configs.sh --describe --entity-type users | grep -c bob
+KRAFT_PASSWORD='a b' kraft -q --user admin user delete bob >/dev/null
+as 'a b' kafka-configs.sh --alter --user admin \\
+    --add-config 'SCRAM-SHA-512=[password=new],SCRAM-SHA-256=[password=new]' >/dev/null
+kill $node; wait $node
+start
+as new kafka-configs.sh --describe --entity-type users | cut -d"'" -f2
+as 'a b' kafka-cluster.sh cluster-id 2>/dev/null || echo refused
+"""
+
+
+@pytest.mark.parametrize(("environ", "prepare"), FIRST_USERS.values(), ids=FIRST_USERS)
+def test_first_users_come_with_the_cluster_and_no_restart_revives_or_resets_them(tmp_path, environ, prepare):
+    """As a user of group 0 without a name, as on OpenShift."""
+    script = TWO_STARTS.format(prepare=prepare and f"{prepare} 2>/dev/null", module=MODULE)
+    with container(tmp_path, LOGINS | environ, "bash", "-c", script) as running:
+        printed, _ = running.process.communicate(timeout=120)
+    assert ["1", "1", "admin", "refused"] == printed.splitlines(), (tmp_path / "home/log").read_text()
+    assert "builder" not in (tmp_path / "home/log").read_text()

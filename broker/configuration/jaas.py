@@ -1,0 +1,69 @@
+"""The users of Kafka's PLAIN login module, which a new cluster begins with: `user_NAME="PASSWORD"` in JAAS syntax.
+
+They stand in a setting that ends in `sasl.jaas.config`, or in the sections `KafkaServer` and `LISTENER.KafkaServer` of
+the file that `KAFKA_OPTS` names. No message has a password.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from broker.configuration.config_file import Setting, read_text
+from broker.configuration.config_values import ConfigError
+
+KEY: Final = "sasl.jaas.config"
+_FILE_OPTION: Final = re.compile(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""")
+_TOKEN: Final = re.compile(
+    r"""\s+|//[^\n]*|/\*.*?\*/|"(?P<double>(?:[^"\\\n]|\\.)*)"|'(?P<single>(?:[^'\\\n]|\\.)*)'"""
+    r"""|(?P<sign>[={};])|(?P<word>[^\s={};"']+)|(?P<stray>.)""",
+    re.DOTALL,
+)
+_ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+_USER: Final = "user_"
+
+
+def is_jaas(key: str) -> bool:
+    return key == KEY or key.endswith(f".{KEY}")
+
+
+def jaas_users(settings: Iterable[Setting], environ: Mapping[str, str]) -> dict[str, str]:
+    """Passwords by user; raises ConfigError for a text that is no JAAS, and for a user with two passwords."""
+    texts = [(f"{one.key} ({one.source})", one.value) for one in settings]
+    if named := _FILE_OPTION.search(environ.get("KAFKA_OPTS", "")):
+        texts.append((f"{named[1]} (KAFKA_OPTS)", read_text(Path(named[1]))))
+    users: dict[str, str] = {}
+    for source, text in texts:
+        for name, password in _entries(text, source):
+            if users.setdefault(name, password) != password:
+                raise ConfigError(f"{source}: user {name} has another password elsewhere; a user has one here")
+    return users
+
+
+def _entries(text: str, source: str) -> Iterator[tuple[str, str]]:
+    tokens = list(_tokens(text, source))
+    section = "KafkaServer"
+    for (_, before), (is_sign, token), (is_next_sign, after) in zip(tokens, tokens[1:], tokens[2:], strict=False):
+        if is_sign and token == "{":  # noqa: S105 - a token of the syntax
+            section = before
+        elif is_sign and token == "=" and before.startswith(_USER) and section.endswith("KafkaServer"):  # noqa: S105 - as above
+            if is_next_sign:
+                raise ConfigError(f'{source}: {before} has no password: write {before}="PASSWORD"')
+            yield before.removeprefix(_USER), after
+
+
+def _tokens(text: str, source: str) -> Iterator[tuple[bool, str]]:
+    """Signs (True), and words and quoted texts (False); the last is always a sign."""
+    for found in _TOKEN.finditer(text):
+        if found.lastgroup == "stray":
+            raise ConfigError(f"{source}: a quotation mark is not closed")
+        if found.lastgroup in ("double", "single"):
+            yield False, re.sub(r"\\([0-3]?[0-7]{1,2}|.)", _unescaped, found[found.lastgroup])
+        elif found.lastgroup is not None:
+            yield found.lastgroup == "sign", found[0]
+    yield True, ";"
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    """As Java's StreamTokenizer."""
+    return chr(int(escape[1], 8)) if escape[1][0] in "01234567" else _ESCAPES.get(escape[1], escape[1])

@@ -1,0 +1,82 @@
+"""The users that a cluster gets when it is formed: those of `kafka-storage format --add-scram` and of JAAS settings.
+
+They wait as credentials in a file of each voter that forms the cluster, until it has a controller. A node that joins a
+cluster drops them. Invariant: a later start neither revives nor resets a user.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from broker.access.first_user import Admin, create_user
+from broker.configuration.config_values import ConfigError
+from broker.event_log import logger
+from broker.file_writing import write_file
+from metadata.access.credentials import Credentials, UserField, Users
+from metadata.access.scram import credentials_of
+from metadata.access.user_names import check_password, check_user_name
+from metadata.requests import AlterUserRequest
+from wire.errors import RefusedError
+
+FORMATION_USERS: Final = "formation-users.json"
+POLL_S: Final = 0.02
+
+
+def plan_users(directory: Path, users: Users) -> None:
+    """Add to the users of a directory that is not formatted yet; raises OSError, ConfigError."""
+    planned = _read(directory)
+    for name, credentials in users.items():
+        planned[name] = {**planned.get(name, {}), **credentials}
+    if planned:
+        directory.mkdir(parents=True, exist_ok=True)
+        write_file(directory / FORMATION_USERS, msgspec.json.encode(planned), is_private=True)
+
+
+def with_credentials(passwords: Mapping[str, str]) -> Users:
+    """Raises ConfigError for a name or a password that no login could carry."""
+    for name, password in passwords.items():
+        try:
+            check_user_name(name, for_http=False)
+            check_password(password)
+        except RefusedError as refused:
+            raise ConfigError(f"user_{name} of the JAAS settings: {refused.message}") from None
+    return {name: credentials_of(password, salt=secrets.token_bytes(16)) for name, password in passwords.items()}
+
+
+def drop_users(directory: Path) -> None:
+    (directory / FORMATION_USERS).unlink(missing_ok=True)
+
+
+async def create_users(directory: Path, admin: Admin, known: Callable[[], Users | None], *, is_forming: bool) -> None:
+    """Create the planned users and delete their file. `known`: the cluster's users; None before this node knows them.
+
+    Without `is_forming` an earlier start was interrupted, and users may have been deleted since. Then they are created
+    only in a cluster that has none.
+    """
+    try:
+        planned = _read(directory)
+    except (OSError, ConfigError) as error:
+        logger().error("first users not created", reason=str(error))
+        return
+    if not planned:
+        return
+    while (users := known()) is None:  # noqa: ASYNC110 - no event announces it
+        await asyncio.sleep(POLL_S)
+    if is_forming or not users:
+        requests = [AlterUserRequest(name=name, credentials=one, exists=False) for name, one in planned.items()]
+        await asyncio.gather(*(create_user(request, admin) for request in requests))
+    drop_users(directory)
+
+
+def _read(directory: Path) -> dict[str, Credentials]:
+    path = directory / FORMATION_USERS
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=dict[UserField, Credentials])
+    except FileNotFoundError:
+        return {}
+    except msgspec.DecodeError as error:
+        raise ConfigError(f"{path} is damaged ({error}): delete it") from None
