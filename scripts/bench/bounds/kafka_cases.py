@@ -24,6 +24,7 @@ VALUES: Final[dict[str, Any]] = {
     **dict.fromkeys(("validate_only", "include_synonyms", "include_topic_authorized_operations"), True),
     **dict.fromkeys(("principal", "principal_filter"), "User:other"),
     **dict.fromkeys(("host", "host_filter"), "*"),
+    "allow_auto_topic_creation": False,
     "entity_type": "user",
     "member_id": "",
     "partition_max_bytes": 1 << 20,
