@@ -1,7 +1,8 @@
 """`kraft log`: inspect partition files on disk, without a node. It never changes them."""
 
 import os
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,17 +12,21 @@ from broker.configuration.config import ConfigError, load_config
 from cli.completion import complete_topics
 from cli.local.data_directory import display_path, read_cluster
 from cli.records.log_dump import dump_batches
+from cli.records.log_export import Export
+from cli.records.record_format import json_document
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, print_rows, size
 from logstore.inspection import (
+    FolderState,
     InspectedBatch,
     InspectedLog,
     Severity,
     VerifiedLog,
     iterate_folder,
     iterate_segment,
+    list_all_logs,
     list_logs,
     segment_base_offset,
     segment_paths,
@@ -34,6 +39,7 @@ COMMANDS: Final = {
     "dirs": ("cli.log:dirs", "List partitions on disk with sizes and offsets."),
     "verify": ("cli.log:verify", "Check every byte of partitions on disk."),
     "dump": ("cli.log:dump", "Print the batches and records of a partition."),
+    "export": ("cli.log:export", "Print records on disk for kraft produce, also those set aside."),
 }
 
 log_directory_option = click.option(
@@ -44,6 +50,14 @@ log_directory_option = click.option(
     type=click.Path(exists=True, file_okay=False),
     help="Read this folder instead of the nodes' in --data-dir; may be repeated.",
 )
+partition_option = click.option(
+    "-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Only this partition of the topic."
+)
+offset_option = click.option(
+    "-o", "--offset", "from_offset", type=click.IntRange(min=0), default=0, metavar="OFFSET", help="First offset."
+)
+set_aside_option = click.option("--set-aside", is_flag=True, help="Read what nodes have set aside, not the replicas.")
+cut_tails_option = click.option("--cut-tails", is_flag=True, help="Read the cut tails, not the replicas.")
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -60,7 +74,7 @@ _DIRS_COLUMNS: Final = (
     Column("END-OFFSET", "log_end_offset", spare=1),
     Column("RECOVERY-POINT", lambda row: _known_offset(row["recovery_point"]), wide=True),
     Column("HIGH-WATERMARK", lambda row: _known_offset(row["high_watermark"]), wide=True),
-    Column("STATE", lambda row: "damaged" if row["is_damaged"] else "ok"),
+    Column("STATE", lambda row: _with_state(row, "damaged" if row["is_damaged"] else "ok")),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),
     Column("FOLDER", "folder", wide=True),
 )
@@ -71,7 +85,11 @@ _DIRS_COLUMNS: Final = (
 @data_directory_option
 @log_directory_option
 def dirs(*, topics: tuple[str, ...], data_directory: str, log_directories: tuple[str, ...]) -> None:
-    """List partitions on disk with sizes and offsets; without a name, of all topics."""
+    """List partitions on disk with sizes and offsets; without a name, of all topics.
+
+    STATE set-aside: records that the node took out of a replica, and keeps until you delete them. cut-tail: the end of
+    a replica that was not known to be committed, kept for 7 days. kraft log export prints both.
+    """
     invocation = current()
     logs = _find_logs(_directories(data_directory, log_directories), topics)
     rows = [_row(found) for found in logs]
@@ -89,7 +107,7 @@ _VERIFY_COLUMNS: Final = (
     Column("SIZE", lambda row: size(row["size_bytes"]), spare=2),
     Column("END-OFFSET", "log_end_offset", spare=1),
     Column("OPEN-TRANSACTIONS", lambda row: len(row["open_transactions"]), wide=True),
-    Column("VERDICT", "verdict"),
+    Column("VERDICT", lambda row: _with_state(row, row["verdict"])),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),
 )
 
@@ -124,35 +142,93 @@ def verify(*, topics: tuple[str, ...], data_directory: str, log_directories: tup
 
 @command(only_prints=True)
 @click.argument("target", metavar="TOPIC|FOLDER|SEGMENT", shell_complete=complete_topics)
-@click.option("-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Only this partition of the topic.")
-@click.option(
-    "-o", "--offset", "from_offset", type=click.IntRange(min=0), default=0, metavar="OFFSET", help="First offset."
-)
+@partition_option
+@offset_option
 @click.option("-n", "--num", "limit", type=click.IntRange(min=1), metavar="N", help="Stop after N batches.")
 @click.option("--records", "with_records", is_flag=True, help="Print the records in each batch too.")
+@set_aside_option
+@cut_tails_option
 @data_directory_option
 @log_directory_option
-def dump(
-    *,
-    target: str,
-    partition: int | None,
-    from_offset: int,
-    limit: int | None,
-    with_records: bool,
-    data_directory: str,
-    log_directories: tuple[str, ...],
-) -> None:
+def dump(*, target: str, from_offset: int, limit: int | None, with_records: bool, **choice: Any) -> None:
     """Print the record batches of a topic, a partition's folder or a segment file, as kafka-dump-log does."""
-    invocation = current()
     if os.sep in target or target.endswith(".log"):
         batches = _batches_at(Path(target), from_offset)
     else:
-        directories = _directories(data_directory, log_directories)
-        logs = [found for found in _find_logs(directories, [target]) if partition in (None, found.partition)]
-        if not logs:
-            raise Failure(f"topic {target} has no partition {partition} on disk here", ExitCode.NOT_FOUND)
-        batches = _batches_of(logs, from_offset)
-    dump_batches(invocation, batches, from_offset=from_offset, limit=limit, with_records=with_records)
+        batches = _batches_of(_logs_of_topic(target, **choice), from_offset)
+    dump_batches(current(), batches, from_offset=from_offset, limit=limit, with_records=with_records)
+
+
+@command(only_prints=True)
+@click.argument("target", metavar="TOPIC|FOLDER", shell_complete=complete_topics)
+@partition_option
+@offset_option
+@set_aside_option
+@cut_tails_option
+@click.option("--open-transactions", is_flag=True, help="Also print records whose transaction has no end on disk.")
+@data_directory_option
+@log_directory_option
+def export(*, target: str, from_offset: int, open_transactions: bool, **choice: Any) -> None:
+    """Print the records of a topic or a partition's folder as kraft consume --format ndjson does.
+
+    \b
+      kraft log export orders --set-aside | kraft produce orders --input ndjson
+
+    Markers and aborted records are left out. A record that several folders have at the same offset is printed once.
+    Exit code 1 means that damaged bytes were skipped.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    if current().format not in ("text", "ndjson"):
+        raise click.UsageError("kraft log export prints ndjson only: leave --format out.")
+    logs = _log_at(Path(target)) if os.sep in target else _logs_of_topic(target, **choice)
+    run = Export(from_offset=from_offset, with_open=open_transactions, notice=current().notice)
+    sys.stdout.buffer.writelines(json_document(record) + b"\n" for record in run.records(logs))
+    sys.stdout.buffer.flush()
+    if run.damage:
+        raise Failure("\nkraft: ".join([f"skipped {count(len(run.damage), 'place')} of damage", *run.damage]))
+
+
+def _logs_of_topic(
+    topic: str,
+    *,
+    partition: int | None,
+    set_aside: bool,
+    cut_tails: bool,
+    data_directory: str,
+    log_directories: tuple[str, ...],
+) -> list[InspectedLog]:
+    """The topic's folders in the chosen states, by default its replicas; names the options that read the others."""
+    logs = _find_logs(_directories(data_directory, log_directories), [topic])
+    logs = [found for found in logs if partition in (None, found.partition)]
+    if not logs:
+        raise Failure(f"topic {topic} has no partition {partition} on disk here", ExitCode.NOT_FOUND)
+    wanted = {
+        FolderState.LIVE: not (set_aside or cut_tails),
+        FolderState.SET_ASIDE: set_aside,
+        FolderState.CUT_TAIL: cut_tails,
+    }
+    hints = [
+        f"{words}: {option} reads them"
+        for state, words, option in (
+            (FolderState.SET_ASIDE, f"topic {topic} has records that are set aside", "--set-aside"),
+            (FolderState.CUT_TAIL, f"topic {topic} has cut tails", "--cut-tails"),
+        )
+        if not wanted[state] and any(found.state is state for found in logs)
+    ]
+    chosen = [found for found in logs if wanted[found.state]]
+    if not chosen:
+        states = " or ".join(state for state, is_wanted in wanted.items() if is_wanted)
+        raise Failure("; ".join([f"topic {topic} has no {states} folder on disk here", *hints]), ExitCode.NOT_FOUND)
+    for hint in hints:
+        current().notice(f"The {hint}.")
+    return chosen
+
+
+def _log_at(folder: Path) -> list[InspectedLog]:
+    path = folder.resolve()
+    logs = list_logs(PosixStorage(), str(path.parent)) if path.is_dir() else []
+    if not (logs := [found for found in logs if found.folder == str(path)]):
+        raise Failure(f"{folder} is no partition's folder: kraft log dirs --format wide lists them", ExitCode.NOT_FOUND)
+    return logs
 
 
 def _batches_of(logs: Sequence[InspectedLog], from_offset: int) -> Iterator[InspectedBatch]:
@@ -194,12 +270,12 @@ def _directories(data_directory: str, log_directories: Sequence[str]) -> list[Pa
 
 
 def _find_logs(directories: Sequence[Path], topics: Sequence[str]) -> list[InspectedLog]:
-    logs = [found for directory in directories for found in list_logs(PosixStorage(), str(directory))]
+    logs = [found for directory in directories for found in list_all_logs(PosixStorage(), str(directory))]
     missing = sorted(set(topics) - {found.topic_name for found in logs})
     if missing:
         raise Failure(f"topic {missing[0]} is not on disk here", ExitCode.NOT_FOUND)
     wanted = [found for found in logs if not topics or found.topic_name in topics]
-    return sorted(wanted, key=lambda found: (found.topic_name, found.partition))
+    return sorted(wanted, key=lambda found: (found.topic_name, found.partition, found.state is not FolderState.LIVE))
 
 
 def _row(found: InspectedLog) -> dict[str, Any]:
@@ -216,7 +292,14 @@ def _row(found: InspectedLog) -> dict[str, Any]:
         "recovery_point": found.recovery_point,
         "high_watermark": found.high_watermark,
         "is_damaged": found.is_damaged,
+        "state": found.state,
     }
+
+
+def _with_state(row: Mapping[str, Any], text: str) -> str:
+    if row["state"] is FolderState.LIVE:
+        return text
+    return str(row["state"]) if text == "ok" else f"{row['state']}, {text}"
 
 
 def _verdict(found: VerifiedLog) -> dict[str, Any]:

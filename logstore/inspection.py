@@ -1,6 +1,6 @@
 """Inspect log directories without changing them: no lock, with or without a running node.
 
-For `kraft log dump|verify|dirs`. Each finding has a place, a message and a severity. While a node is writing, an
+For `kraft log dirs|verify|dump|export`. Each finding has a place, a message and a severity. While a node is writing, an
 unfinished batch at the end is reported as a torn tail, which is no damage.
 """
 
@@ -28,6 +28,7 @@ from logstore.segments.gaps import load_gaps, next_intact
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
+from logstore.set_aside import CUT_TAILS, SET_ASIDE, places
 from wire.errors import RefusedError
 from wire.markers import read_marker
 
@@ -42,6 +43,17 @@ if TYPE_CHECKING:
 class Severity(StrEnum):
     NOTE = "note"
     DAMAGE = "damage"
+
+
+class FolderState(StrEnum):
+    """Whether a folder is a replica, or holds what the node took out of one (S21)."""
+
+    LIVE = "live"
+    SET_ASIDE = "set-aside"
+    CUT_TAIL = "cut-tail"
+
+
+_STATES_BY_FOLDER: Final = {SET_ASIDE: FolderState.SET_ASIDE, CUT_TAILS: FolderState.CUT_TAIL}
 
 
 class Finding(NamedTuple):
@@ -81,6 +93,7 @@ class InspectedLog(NamedTuple):
     is_damaged: bool
     may_have_holes: bool
     """The log is or was compacted, so offsets may be missing between batches."""
+    state: FolderState
 
 
 class VerifiedLog(NamedTuple):
@@ -161,13 +174,27 @@ def iterate_folder(storage: Storage, folder: str, *, from_offset: int = 0) -> It
             yield from iterate_segment(storage, path, from_offset=from_offset)
 
 
+def state_of(directory: str) -> FolderState:
+    """The state of the partition folders in a log directory, or in one of its places of `set_aside.py`."""
+    return _STATES_BY_FOLDER.get(directory.rpartition("/")[0].rpartition("/")[2], FolderState.LIVE)
+
+
+def list_all_logs(storage: Storage, directory: str) -> list[InspectedLog]:
+    """`list_logs` with what is set aside and the cut tails; `directory` may also be a folder that holds these."""
+    parent, _, name = directory.rpartition("/")
+    own = places(storage, parent) if name in _STATES_BY_FOLDER else []
+    paths = [place.path for place in (*own, *places(storage, directory)) if place.path.startswith(f"{directory}/")]
+    return [log for path in (directory, *paths) for log in list_logs(storage, path)]
+
+
 def list_logs(storage: Storage, directory: str) -> list[InspectedLog]:
     """List the partition folders of a log directory by topic and partition, from names, sizes and checkpoints."""
     points, starts, high_watermarks = (
         _read_checkpoint(storage, f"{directory}/{name}")
         for name in (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE)
     )
-    compacted = _compacted_logs(storage, directory)
+    state = state_of(directory)
+    compacted = _compacted_logs(storage, directory) if state is FolderState.LIVE else None
     found = []
     for name in storage.list_directory(directory):
         partition = read_partition_name(storage, directory, name)
@@ -194,6 +221,7 @@ def list_logs(storage: Storage, directory: str) -> list[InspectedLog]:
                 high_watermark=high_watermarks[key][0] if high_watermarks.get(key) else -1,
                 is_damaged=bool(load_gaps(storage, folder)),
                 may_have_holes=compacted is None or key in compacted,
+                state=state,
             )
         )
     return sorted(found, key=lambda log: (log.topic_name, log.partition))
@@ -319,7 +347,8 @@ def _classify(log: InspectedLog, found: InspectedBatch, offset: int, *, is_last:
     status = storage.status(found.path)
     reaches_end = is_last and status is not None and found.position + found.size_bytes >= status.size_bytes
     if reaches_end and offset >= log.recovery_point:
-        message = f"{found.size_bytes} bytes of an unfinished batch ({found.reason}): cut at the next start"
+        message = f"{found.size_bytes} bytes of an unfinished batch ({found.reason})"
+        message += ": cut at the next start" if log.state is FolderState.LIVE else ""
         return Finding(Severity.NOTE, found.path, found.position, offset, message)
     message = f"{found.size_bytes} bytes are no intact batch: {found.reason}"
     return Finding(Severity.DAMAGE, found.path, found.position, offset, message)

@@ -1,5 +1,6 @@
 """Record batches as `kafka-dump-log --print-data-log` prints them, or as JSON documents."""
 
+import os
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -11,7 +12,7 @@ from cli.records.record_format import json_value
 from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import json_text
-from logstore.inspection import InspectedBatch
+from logstore.inspection import FolderState, InspectedBatch, state_of
 from wire.errors import RefusedError
 from wire.markers import read_marker
 from wire.record_batch import Record, RecordBatch
@@ -43,7 +44,8 @@ def _dump_text(batches: Iterable[InspectedBatch], from_offset: int, limit: int |
     for found in islice(batches, limit):
         if found.path != path:
             path = found.path
-            click.echo(f"Dumping {path}")
+            state = _state(found)
+            click.echo(f"Dumping {path}" + ("" if state is FolderState.LIVE else f" ({state})"))
         if found.batch is None:
             click.echo(f"no intact batch: position: {found.position} size: {found.size_bytes} reason: {found.reason}")
             continue
@@ -52,6 +54,10 @@ def _dump_text(batches: Iterable[InspectedBatch], from_offset: int, limit: int |
             for record in _records(found.batch, from_offset):
                 line = record if isinstance(record, str) else _record_line(record, _marker_facts(found.batch))
                 click.echo(shown(line), color=True)  # else click takes out what it holds for colours
+
+
+def _state(found: InspectedBatch) -> FolderState:
+    return state_of(os.path.abspath(f"{found.path}/../.."))  # noqa: PTH100 - once for each batch
 
 
 def _batch_facts(found: InspectedBatch, batch: RecordBatch) -> dict[str, Any]:
@@ -122,6 +128,7 @@ def _content_text(content: bytes) -> str:
 
 def _document(found: InspectedBatch, from_offset: int, *, with_records: bool) -> dict[str, Any]:
     document: dict[str, Any] = {"path": found.path, "position": found.position, "size": found.size_bytes}
+    document["state"] = _state(found)
     if found.batch is None:
         return {**document, "reason": found.reason}
     document |= _batch_facts(found, found.batch) | _marker_facts(found.batch)

@@ -1,0 +1,159 @@
+"""Reads the records of partition folders as a reader of committed records gets them, for `kraft log export`.
+
+Invariants: markers and aborted records are never printed, and a record that several folders have at the same offset is
+printed once. Whatever else is left out is reported. Memory grows only with the number of aborted transactions.
+"""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+
+from cli.local.data_directory import display_path
+from cli.records.record_format import ConsumedRecord
+from cli.terminal.rendering import count
+from logstore.inspection import InspectedLog, iterate_folder
+from logstore.storage import PosixStorage
+from wire.errors import RefusedError
+from wire.markers import read_marker
+from wire.record_batch import RecordBatch
+
+NO_END: Final = 2**63
+
+
+class Outcome(Enum):
+    COMMITTED = auto()
+    ABORTED = auto()
+    OPEN = auto()
+    """The folder has no marker for the transaction, which may have ended in either way."""
+
+
+class Folder:
+    """One partition folder, with the outcomes of its transactions and its damage."""
+
+    def __init__(self, log: InspectedLog) -> None:
+        self.log = log
+        self.damage: list[str] = []
+        self.end_offset = 0
+        self._uncommitted: dict[int, list[tuple[int, int, Outcome]]] = defaultdict(list)
+        """By producer id, ascending: the first offset, the end and the outcome."""
+        self._scan()
+
+    def _scan(self) -> None:
+        first_offsets: dict[int, int] = {}
+        is_torn = False
+
+        def leave_open(end_offset: int) -> None:
+            for producer_id, first_offset in first_offsets.items():
+                self._uncommitted[producer_id].append((first_offset, end_offset, Outcome.OPEN))
+            first_offsets.clear()
+
+        for found in iterate_folder(PosixStorage(), self.log.folder) if self.log.segments else ():
+            if (batch := found.batch) is None:
+                place = f"{display_path(Path(found.path))} at byte {found.position:,}"
+                is_torn = self.end_offset >= self.log.recovery_point >= 0
+                self.damage.append(f"{place}: {found.size_bytes:,} bytes are no intact batch: {found.reason}")
+                leave_open(self.end_offset)  # their markers may have been there
+                continue
+            self.end_offset, is_torn = batch.next_offset, False
+            if batch.is_transactional and not batch.is_control:
+                first_offsets.setdefault(batch.producer_id, batch.base_offset)
+            elif batch.producer_id in first_offsets and (outcome := _outcome_of_marker(batch)) is not None:
+                first_offset = first_offsets.pop(batch.producer_id)
+                if outcome is not Outcome.COMMITTED:
+                    self._uncommitted[batch.producer_id].append((first_offset, batch.base_offset, outcome))
+        leave_open(NO_END)
+        if is_torn:  # an unfinished last batch beyond the recovery point was never acknowledged (S18)
+            self.damage.pop()
+
+    def records(self, from_offset: int) -> Iterator[tuple[ConsumedRecord, Outcome]]:
+        """Yield the records from this offset on, without markers and without those before the log's start."""
+        log, from_offset = self.log, max(from_offset, self.log.log_start_offset)
+        for found in iterate_folder(PosixStorage(), log.folder, from_offset=from_offset) if log.segments else ():
+            if (batch := found.batch) is None or batch.is_control or batch.base_offset >= self.end_offset:
+                continue
+            try:
+                records = batch.records()
+            except RefusedError as refused:
+                self.damage.append(f"{display_path(Path(found.path))} at byte {found.position:,}: {refused.message}")
+                continue
+            outcome = self._outcome(batch)
+            for one in records:
+                if one.offset >= from_offset:
+                    fields = (one.offset, one.timestamp_ms, one.key, one.value, tuple(one.headers))
+                    yield ConsumedRecord(log.topic_name, log.partition, *fields), outcome
+
+    def _outcome(self, batch: RecordBatch) -> Outcome:
+        ranges = self._uncommitted.get(batch.producer_id, []) if batch.is_transactional else []
+        index = bisect_right(ranges, batch.base_offset, key=lambda found: found[0]) - 1
+        return ranges[index][2] if index >= 0 and batch.base_offset < ranges[index][1] else Outcome.COMMITTED
+
+
+def _outcome_of_marker(batch: RecordBatch) -> Outcome | None:
+    try:
+        marker = read_marker(batch)
+    except RefusedError:
+        return Outcome.OPEN
+    return None if marker is None else Outcome.COMMITTED if marker.commits else Outcome.ABORTED
+
+
+class Cursor:
+    """Looks up records in another folder, in the order of their offsets."""
+
+    def __init__(self, folder: Folder, from_offset: int, *, is_earlier: bool) -> None:
+        self._records = folder.records(from_offset)
+        self._next = next(self._records, None)
+        self._is_earlier = is_earlier
+
+    def covers(self, record: ConsumedRecord, outcome: Outcome) -> bool:
+        """Whether that folder decides about the record: it alone knows the outcome, or it is the earlier one."""
+        while self._next is not None and self._next[0].offset < record.offset:
+            self._next = next(self._records, None)
+        if self._next is None or self._next[0] != record:
+            return False
+        is_open, is_open_there = outcome is Outcome.OPEN, self._next[1] is Outcome.OPEN
+        return self._is_earlier if is_open == is_open_there else is_open
+
+
+class Export:
+    """One run over folders; `damage` has what could not be read."""
+
+    def __init__(self, *, from_offset: int, with_open: bool, notice: Callable[[str], None]) -> None:
+        self.damage: list[str] = []
+        self._from_offset = from_offset
+        self._with_open = with_open
+        self._notice = notice
+
+    def records(self, logs: Sequence[InspectedLog]) -> Iterator[ConsumedRecord]:
+        """Yield the records by partition, and then folder by folder, the one with the lowest first offset first."""
+        partitions = defaultdict(list)
+        for log in sorted(logs, key=lambda log: (log.partition, log.log_start_offset, Path(log.directory).name)):
+            partitions[log.partition, log.topic_id].append(log)
+        for same_partition in partitions.values():
+            folders = [Folder(log) for log in same_partition]
+            for index in range(len(folders)):
+                yield from self._records_of(folders, index)
+            self.damage += dict.fromkeys(place for folder in folders for place in folder.damage)
+
+    def _records_of(self, folders: Sequence[Folder], index: int) -> Iterator[ConsumedRecord]:
+        folder, left_out = folders[index], 0
+        start = max(self._from_offset, folder.log.log_start_offset)
+        others = [
+            Cursor(other, start, is_earlier=number < index)
+            for number, other in enumerate(folders)
+            if number != index and other.log.log_start_offset < folder.end_offset and start < other.end_offset
+        ]
+        for record, outcome in folder.records(start):
+            if outcome is Outcome.ABORTED or any(other.covers(record, outcome) for other in others):
+                continue
+            if outcome is Outcome.COMMITTED or self._with_open:
+                yield record
+            else:
+                left_out += 1
+        if left_out:
+            self._notice(
+                f"Left out {count(left_out, 'record')} of transactions whose end is not in "
+                f"{display_path(Path(folder.log.folder))}: --open-transactions prints them."
+            )

@@ -1,0 +1,131 @@
+"""`kraft log` lists, reads and exports what is set aside and the cut tails (S21)."""
+
+import json
+import shutil
+from pathlib import Path
+from uuid import UUID
+
+import pytest
+
+from cli.records.record_documents import DocumentFormat
+from logstore.files.partition_folder import folder_name
+from wire.compression import Compression
+from wire.markers import Marker, build_marker
+from wire.record_batch import build_batch, stamp
+
+TOPIC_ID = UUID(int=7)
+CUT, LATER_CUT, TAIL = "set-aside/20260131T0800Z-cut", "set-aside/20260131T0900Z-cut", "cut-tails/20260131T0800Z"
+
+
+def plain(value: str) -> bytearray:
+    return build_batch([(None, value.encode(), (), 1000)])
+
+
+def transactional(producer_id: int, value: str) -> bytearray:
+    records = [(None, value.encode(), (), 1000)]
+    return build_batch(records, producer_id=producer_id, producer_epoch=0, base_sequence=0, is_transactional=True)
+
+
+def marker(producer_id: int, *, commits: bool) -> bytearray:
+    return bytearray(build_marker(Marker(producer_id, 0, commits, 0), timestamp_ms=1000))
+
+
+def put(place: str, first_offset: int, *batches: bytearray, topic: str = "pay", node: str = "one") -> Path:
+    """Write a segment whose batches follow each other at one offset each."""
+    folder = Path(node, place, folder_name(TOPIC_ID, topic, 0))
+    folder.mkdir(parents=True, exist_ok=True)
+    for offset, batch in enumerate(batches, first_offset):
+        stamp(batch, 0, base_offset=offset, leader_epoch=1)
+    segment = folder / f"{first_offset:020d}.log"
+    segment.write_bytes(b"".join(batches))
+    return segment
+
+
+@pytest.fixture
+def log(kraft):
+    for node in ("one", "two"):
+        Path(node).mkdir()
+    return lambda *words: kraft("log", *words, "--log-dir", "one", "--log-dir", "two")
+
+
+def values(ended):
+    return [json.loads(line)["value"] for line in ended.out.splitlines()]
+
+
+def test_every_folder_is_listed_with_its_state(kraft, log):
+    put(".", 0, plain("a"))
+    put(CUT, 1, plain("b"))
+    put(CUT, 9, plain("after a hole that compaction left"))
+    put(TAIL, 1, plain("c"))
+    put("set-aside/20260131T0800Z-unknown", 0, plain("d"), topic="late")
+    expected = [("late", "set-aside"), ("pay", "live"), ("pay", "set-aside"), ("pay", "cut-tail")]
+    for command in ("dirs", "verify"):
+        ended = log(command, "--format", "json")
+        assert (0, expected) == (ended.code, [(row["topic_name"], row["state"]) for row in json.loads(ended.out)])
+        states = [line.split()[-2] for line in log(command).out.splitlines()[1:]]
+        assert ["set-aside", "ok", "set-aside", "cut-tail"] == states
+    for folder, found in ((f"one/{CUT}", 1), ("one/set-aside", 2)):
+        rows = json.loads(kraft("log", "dirs", "--log-dir", folder, "--format", "json").out)
+        assert ["set-aside"] * found == [row["state"] for row in rows]
+
+
+def test_a_dump_keeps_the_states_apart(log):
+    put(".", 0, plain("served"))
+    put(CUT, 1, plain("aside"))
+    put(CUT, 0, plain("late"), topic="late")
+    ended = log("dump", "pay", "--records")
+    assert (True, False) == ("payload: served" in ended.out, "aside" in ended.out)
+    assert "--set-aside reads them" in ended.err
+    ended = log("dump", "pay", "--records", "--set-aside")
+    assert (False, True) == ("served" in ended.out, ".log (set-aside)\n" in ended.out)
+    assert ["set-aside"] == [
+        one["state"] for one in json.loads(log("dump", "pay", "--set-aside", "--format", "json").out)
+    ]
+    ended = log("dump", "late")
+    assert (3, True) == (ended.code, "--set-aside reads them" in ended.err)
+    assert 3 == log("export", "pay", "--cut-tails").code
+
+
+def test_exported_records_are_those_that_produce_writes(log):
+    records = [(b"\xff", b"\0\xfe\n", (("h", b"\x80"), ("h", None)), 5), (b"gone", None, (), 7), (None, b"", (), 6)]
+    segment = put(CUT, 40, build_batch(records, compression=Compression.GZIP))
+    for target in (("pay", "--set-aside"), (str(segment.parent),)):
+        lines = [DocumentFormat().parse(1, line.encode()) for line in log("export", *target).out.splitlines()]
+        assert records == [(line.key, line.value, line.headers, line.timestamp_ms) for line in lines]
+    assert [None, ""] == values(log("export", "pay", "--set-aside", "-o", "41"))
+    assert 3 == log("export", f"one/{CUT}").code
+
+
+def test_only_committed_records_are_exported(log):
+    put(
+        CUT, 10, marker(1, commits=False), transactional(1, "committed"), transactional(2, "aborted"), plain("plain"),
+        marker(2, commits=False), marker(1, commits=True), transactional(2, "committed later"),
+        marker(2, commits=True), transactional(1, "open"),
+    )  # fmt: skip
+    ended = log("export", "pay", "--set-aside")
+    assert ["committed", "plain", "committed later"] == values(ended)
+    assert "Left out 1 record of transactions" in ended.err
+    with_open = values(log("export", "pay", "--set-aside", "--open-transactions"))
+    assert ["committed", "plain", "committed later", "open"] == with_open
+
+
+def test_a_record_of_several_replicas_is_exported_once_by_the_one_that_knows_its_outcome(log):
+    put(CUT, 4, plain("a"), plain("b"), transactional(1, "committed"), transactional(2, "aborted"))
+    ends = marker(1, commits=True), marker(2, commits=False), plain("c")
+    put(CUT, 5, plain("b"), transactional(1, "committed"), transactional(2, "aborted"), *ends, node="two")
+    put(LATER_CUT, 5, plain("another history"))
+    ended = log("export", "pay", "--set-aside", "--open-transactions")
+    assert ["a", "b", "committed", "c", "another history"] == values(ended)
+    shutil.rmtree(f"one/{LATER_CUT}")
+    assert "" == log("export", "pay", "--set-aside").err
+
+
+def test_damage_is_skipped_and_reported_and_hides_no_abort(log):
+    batches = transactional(1, "aborted"), marker(1, commits=False), transactional(1, "good"), marker(1, commits=True)
+    segment = put(CUT, 0, *batches)
+    content = bytearray(segment.read_bytes())
+    content[len(batches[0]) + len(batches[1]) - 2] ^= 1
+    segment.write_bytes(content)
+    ended = log("export", "pay", "--set-aside")
+    assert (1, ["good"]) == (ended.code, values(ended))
+    assert "skipped 1 place of damage" in ended.err
