@@ -167,9 +167,7 @@ _ALL: Final = (
     *_without_feature(NO_JAVA, ConfigType.LIST, {"metric.reporters": "org.apache.kafka.common.metrics.JmxReporter"}),
     *_without_feature(NO_JAVA, ConfigType.STRING, {
         "ssl.keymanager.algorithm": "SunX509",
-        "ssl.provider": "",
         "ssl.secure.random.implementation": "",
-        "ssl.trustmanager.algorithm": "PKIX",
     }),
     *_without_feature(NO_TUNING, ConfigType.DOUBLE, {"log.cleaner.io.buffer.load.factor": "0.9"}),
     *_without_feature(NO_TUNING, ConfigType.INT, {

@@ -42,6 +42,8 @@ _DEFAULTS: Final = {
     "ssl.keystore.password": None,
     "ssl.keystore.type": "PEM",
     "ssl.protocol": "TLSv1.3",
+    "ssl.provider": "",
+    "ssl.trustmanager.algorithm": "PKIX",
     "ssl.truststore.certificates": None,
     "ssl.truststore.location": None,
     "ssl.truststore.password": None,
