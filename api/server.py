@@ -33,7 +33,7 @@ from broker import event_log, log_file
 from broker.access.first_user import create_first_user
 from broker.configuration import descriptors
 from broker.configuration.config import load_config
-from broker.configuration.config_values import ConfigError, format_endpoint
+from broker.configuration.config_values import ConfigError, format_endpoint, is_loopback
 from broker.configuration.jaas import jaas_users
 from broker.configuration.meta_properties import (
     Formation,
@@ -223,9 +223,10 @@ def _identity(config: NodeConfig, *, may_be_empty: bool) -> tuple[MetaProperties
     directory = config.node_directory
     identity = read_meta_properties(directory)
     if identity is None:
+        is_local = all(is_loopback(host) for host, _ in config.voters.values())
         raise ConfigError(
-            f"{directory} is not formatted: start a new cluster with `kraft up`, or add --format to make this directory"
-            " that of a node which joins a cluster (or, as its only voter, begins one)"
+            f"{directory} is not formatted: {'start a new cluster with `kraft up`, or ' if is_local else ''}add "
+            "--format to make this directory that of a node which joins a cluster (or, as its only voter, begins one)"
         )
     check_meta_properties(directory, identity, node_id=config.node_id, cluster_id=config.cluster_id)
     formation = read_formation(directory)

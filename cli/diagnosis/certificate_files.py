@@ -9,10 +9,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from broker.configuration.node_config import NodeConfig
-from cli.diagnosis.finding import Finding
+from cli.diagnosis.finding import RENEWAL, Finding
 
 DAYS_MIN: Final = 30
-RENEWAL: Final = "renew it: kraft init, or kraft up, where the cluster's authority is"
 
 
 def certificate_findings(config: NodeConfig) -> Iterator[Finding]:
@@ -51,7 +50,7 @@ def _examine(file: Path, key_file: Path, names: Sequence[str], node_id: int) -> 
         yield Finding(
             "certificates",
             f"{file} lacks the name {missing[0]}, by which others know this node",
-            "make a new one with all names: kraft init --nodes NAME=OTHER-NAME, or kraft up --host",
+            "make a new one with all names: kraft init --nodes NAME=OTHER-NAME, or --host for a secure local cluster",
             node_id,
         )
 

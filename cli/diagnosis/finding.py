@@ -2,6 +2,8 @@
 
 from typing import Any, NamedTuple
 
+RENEWAL = "renew it where the authority is, with the command that made the cluster, such as kraft init"
+
 
 class Finding(NamedTuple):
     """`check` is one of `CHECKS`; `node_id` None: it is about the cluster or this machine."""

@@ -15,7 +15,7 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final, NamedTuple
 
 from broker.configuration.config_values import format_endpoint, is_loopback
-from cli.diagnosis.finding import Finding
+from cli.diagnosis.finding import RENEWAL, Finding
 
 CONNECT_S: Final = 2.0
 CLOCKS_APART_S: Final = 2.0
@@ -136,7 +136,7 @@ def _lifetime_trouble(certificate: Any) -> Trouble | None:
     if ends - dt.datetime.now(dt.UTC) > dt.timedelta(days=DAYS_MIN):
         return None
     what = f"the certificate at {{}} ends on {ends:%Y-%m-%d}"
-    return Trouble("certificates", what, "renew it: kraft init, or kraft up, where its authority is")
+    return Trouble("certificates", what, RENEWAL)
 
 
 def _clock_findings(ahead_s: dict[int, float]) -> Iterator[Finding]:

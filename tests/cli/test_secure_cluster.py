@@ -40,10 +40,6 @@ def cluster(tmp_path_factory):
     found.run("down", "--timeout", "20")
 
 
-def test_the_console_has_the_address_that_other_machines_use(cluster):
-    assert f"https://localhost:{cluster.nodes[0]['http_port']}/console\n" == cluster.run("open", "--print").decode()
-
-
 def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     cluster.run("topic", "create", "pay", "-p", "3", "-c", "min.insync.replicas=3")
     cluster.run("produce", "pay", "hello")

@@ -13,7 +13,11 @@ import webbrowser
 
 import pytest
 
+from cli.client.http_client import HttpClient
 from cli.group import describe
+from cli.local.data_directory import SecureAccess, write_cluster
+from cli.local.formation import plan
+from cli.main import run
 from tests.cli.test_real_cluster import KRAFT
 from tests.cli.test_top import EVIL, serve
 
@@ -112,6 +116,15 @@ def test_a_watched_report_is_refreshed_until_its_end(watched):
 def test_the_time_between_reports_may_be_left_out(typed, names, watch_s):
     found = describe.make_context("describe", typed).params
     assert (names, watch_s) == (found["names"], found["watch_s"])
+
+
+def test_the_console_of_a_secure_cluster_has_the_address_for_other_machines(away, monkeypatch, capfd):
+    (away / "kraft-data").mkdir()
+    secure = plan(away / "kraft-data", 1, any_port=False).reached_by(SecureAccess("kafka1.example.com"))
+    write_cluster(secure)
+    monkeypatch.setattr(HttpClient, "request", lambda *_, **__: None)
+    assert 0 == run(["open", "--print"])
+    assert "https://kafka1.example.com:8082/console\n" == capfd.readouterr().out
 
 
 def test_the_console_is_opened_in_a_browser_or_its_address_printed(kraft, cluster, monkeypatch):
