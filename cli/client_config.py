@@ -10,6 +10,7 @@ import click
 
 from broker.file_writing import write_file
 from cli.client.bootstrap import Server, servers
+from cli.client.client_properties import certificates_in
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.security.client_settings import LANGUAGES, PLACEHOLDER, Connection
@@ -136,4 +137,4 @@ def _authority(access: ServerAccess) -> tuple[str | None, str | None]:
     file = access.authority_file or (Path(given).absolute() if given and access.authority is None else None)
     if file is None:
         return None, access.authority
-    return str(file), file.read_text(encoding="utf-8")
+    return str(file), certificates_in(file.read_bytes().decode("latin-1"))

@@ -19,6 +19,7 @@ from broker.configuration.config_values import (
     split_list,
     voters,
 )
+from broker.configuration.saved_text import NotTextError, decode_text
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
 """Of several voters without a CLUSTER_ID, as in `apache/kafka`; a single one makes its own."""
@@ -140,8 +141,8 @@ def _read_image_variables(settings: ContainerSettings) -> None:
     if file_name := environ.pop(_KEY_PASSWORD_FILE, ""):
         path = Path(SECRETS, file_name)
         try:
-            settings.default("ssl.key.password", path.read_text(encoding="utf-8").strip())
-        except (OSError, UnicodeDecodeError) as error:
+            settings.default("ssl.key.password", decode_text(path.read_bytes()).strip())
+        except (OSError, NotTextError) as error:
             raise ConfigError(f"{_KEY_PASSWORD_FILE}={file_name}: {path} can't be read: {error}") from None
 
 

@@ -16,6 +16,7 @@ _OF_LIBRDKAFKA: Final = re.compile(
     r"^[ \t]*(sasl\.username|sasl\.password|ssl\.ca\.location)[ \t]*=(.*)$", re.MULTILINE
 )
 """Its files have no escapes."""
+_CERTIFICATE: Final = re.compile(r"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----")
 _SYNONYMS: Final = {"metadata.broker.list": "bootstrap.servers", "sasl.mechanisms": "sasl.mechanism"}
 _NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
 """If these were misspelled and ignored, a command would go to another cluster, or without encryption."""
@@ -66,6 +67,11 @@ def read_client_properties(path: Path) -> ClientProperties:
     authority = found.get("ssl.truststore.certificates") or found.get("ssl.ca.pem")
     servers = _LISTENER_NAME.sub("", addresses) if "bootstrap.servers" in found else None
     return ClientProperties(protocol, user, password, file, authority, servers)
+
+
+def certificates_in(text: str) -> str:
+    """The certificates in PEM alone: OpenSSL takes a byte-order mark or a comment beyond ASCII only from a file."""
+    return "".join(f"{block}\n" for block in _CERTIFICATE.findall(text.replace("\r", "")))
 
 
 def _read(path: Path) -> dict[str, str]:

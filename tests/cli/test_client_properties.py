@@ -3,7 +3,7 @@
 import pytest
 
 from cli.client.bootstrap import servers
-from cli.client.client_properties import read_client_properties
+from cli.client.client_properties import certificates_in, read_client_properties
 from cli.kafka_tools.topics import kafka_topics
 from cli.security.client_settings import Connection, java, librdkafka
 from cli.terminal.failure import Failure
@@ -39,6 +39,11 @@ def test_it_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_path):
 def test_servers_may_have_the_name_of_their_listener(away, protocol):
     (away / "file").write_text(f"bootstrap.servers=SASL_SSL://127.0.0.2:9092, SASL_SSL\\://[::1]\\:9102\n{protocol}")
     assert ["https://127.0.0.2:8082", "https://[::1]:8092"] == [*map(str, servers(Invocation(command_config="file")))]
+
+
+def test_a_file_of_certificates_loses_what_an_editor_has_added():
+    block = "-----BEGIN CERTIFICATE-----\nMII=\n-----END CERTIFICATE-----\n"
+    assert block * 2 == certificates_in(f"\ufeff{block}# für Köln\n{block}".replace("\n", "\r\n"))
 
 
 def test_kafkas_other_spellings_are_read(tmp_path):
