@@ -21,7 +21,7 @@ from tests.faults.harness import Cluster, Deadline, Node
 
 PAGE = "KRAFT_COMPATIBILITY_PAGE"
 """The environment variable with the file for this run's table."""
-SETTINGS = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4")
+SETTINGS = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4", "log.cleaner.backoff.ms=1000")
 CLUSTER = pytest.StashKey[Cluster]()
 
 

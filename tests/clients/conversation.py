@@ -3,7 +3,8 @@
 Every client has a driver (`drivers/`) in its own language with the same calls, so that one test covers all clients:
 
     start           bootstrap, login: {"mechanism", "user", "password"} or null; the password of OAUTHBEARER is a token
-                    -> {"version": "2.2.4"}, and where it is so "sets_time": false, "reads_headers": false
+                    -> {"version": "2.2.4"}, and where it is so "sets_time": false, "reads_headers": false,
+                    "reads_empty": false (it reads empty bytes as null)
     produce         topic, compression, acks, idempotent, records -> [[partition, offset], ...] in the order of records
     read            topic, partition, offset, count, isolation -> records: by assignment, from that offset on
     read_paused     topic, count -> {"while_paused", "after_resume"}: partitions 0 (paused) and 1 from their beginning
@@ -51,6 +52,7 @@ class RealClient:
         self.version = ""
         self.sets_time = True
         self.reads_headers = True
+        self.reads_empty = True
         self.log_file = log_file
         with log_file.open("ab") as log:
             self.process = subprocess.Popen(
@@ -67,6 +69,7 @@ class RealClient:
         self.version = answer["version"]
         self.sets_time = answer.get("sets_time", True)
         self.reads_headers = answer.get("reads_headers", True)
+        self.reads_empty = answer.get("reads_empty", True)
 
     def call(self, name: str, *, timeout_s: float = CALL_S, **arguments: Any) -> Any:
         """Return the client's result; raises ClientError if it failed, and skips the test if it lacks the feature."""

@@ -11,6 +11,7 @@ CLIENTS = {
     "kcat": "command line, on librdkafka",
     "kafkajs": "Node.js",
     "franz-go": "Go",
+    "kafka-go": "Go",
     "java": "Kafka's own client",
 }
 """Name of the client -> what it is."""
@@ -23,6 +24,7 @@ FEATURES = {
     "large": "values of 1 MB",
     "seek": "consume from any offset, by assignment",
     "times": "both ends, and offsets by time",
+    "compacted": "a compacted topic, past the batches that are emptied",
     "pause": "pause and resume a partition",
     "group": "a group: members join and leave",
     "cooperative": "a group: cooperative rebalancing",

@@ -83,6 +83,11 @@ def _franz_go() -> list[str]:
     return [str(folder / "driver")]
 
 
+def _kafka_go() -> list[str]:
+    files = ["go.mod", "go.sum", "main.go", "member.go", "admin.go"]
+    return [str(_installed("kafka-go", files, _go_build, needs=("go",)) / "driver")]
+
+
 def _go_build(folder: Path) -> None:
     _run(["go", "build", "-o", "driver", "."], folder)
 
@@ -116,6 +121,7 @@ _COMMANDS: dict[str, Callable[[], list[str]]] = {
     "kcat": _kcat,
     "kafkajs": _kafkajs,
     "franz-go": _franz_go,
+    "kafka-go": _kafka_go,
     "java": _java,
 }
 

@@ -63,8 +63,13 @@ def large(*, seed: int) -> list[Record]:
     return [record(chance.randbytes(1_000_000), key=b"large") for _ in range(3)]
 
 
-def contents(records: Iterable[Record], *, times: bool = True, headers: bool = True) -> list[Any]:
+def contents(records: Iterable[Record], *, times: bool = True, headers: bool = True, empty: bool = True) -> list[Any]:
     """What must arrive unchanged: time, key, value and headers, in order; without what a client cannot express."""
+    if not empty:
+        records = [
+            found | {"k": found["k"] or None, "v": found["v"] or None, "h": [[n, v or None] for n, v in found["h"]]}
+            for found in records
+        ]
     return [
         (found["t"] if times else None, found["k"], found["v"], found["h"] if headers else None) for found in records
     ]

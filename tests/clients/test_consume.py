@@ -4,6 +4,7 @@ import pytest
 
 from tests.clients.records import now_ms, numbered, record, values
 from tests.clients.test_produce import produce, read
+from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -33,6 +34,20 @@ def test_offsets_are_found_by_time(client, topics):
         return client.call("offset_for_time", topic=topic, partition=0, timestamp=timestamp)
 
     assert [0, 20, 21] == [offset_at(timestamp) for timestamp in (began_ms, times[20], times[20] + 1)]
+
+
+@pytest.mark.feature("compacted")
+def test_a_compacted_topic_is_read_past_its_empty_batches(client, clients, topics):
+    """Each batch fills a segment, and stays on disk without its record, since it is the last of its producer."""
+    topic = topics.new(cleanup_policy="compact", segment_bytes="1000", min_cleanable_dirty_ratio="0")
+    staying = [4, 9, 10]
+    for number in range(11):
+        written = record(b"%08d" % number + bytes(800), key=b"%d" % number if number in (4, 10) else b"replaced")
+        produce(clients.usual("confluent-kafka"), topic, [written], idempotent=True)
+    wait_until(lambda: topics.ask(f"/{topic}/partitions/0")["size_bytes"] < 3500, "it is compacted", timeout_s=90)
+    for offset, expected in ((0, staying), (6, staying[1:])):
+        found = read(client, topic, len(expected), offset=offset)
+        assert expected == values(found) == [one["o"] for one in found]
 
 
 @pytest.mark.feature("pause")

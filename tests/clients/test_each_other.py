@@ -6,7 +6,7 @@ import pytest
 
 from tests.clients.features import CLIENTS, CODECS
 from tests.clients.records import contents, odd
-from tests.clients.test_produce import produce, read
+from tests.clients.test_produce import READS_NO_EMPTY, produce, read
 
 pytestmark = pytest.mark.long
 
@@ -31,16 +31,19 @@ def write_all(clients, topics, written):
                         produce(client, topic, records, compression=codec, idempotent=bool(number % 2))
                         sent += records
                         break
+            assert sent, f"{name} has written nothing"
             written[name] = topic, sent, client.sets_time
 
 
 @pytest.mark.feature("each other")
-def test_every_client_reads_what_all_others_wrote(name, client, clients, topics, written):
+def test_every_client_reads_what_all_others_wrote(name, client, clients, topics, written, record_property):
+    if not client.reads_empty:
+        record_property("note", READS_NO_EMPTY)
     write_all(clients, topics, written)
     for writer, found in written.items():
         if found is not None:
             topic, sent, has_times = found
-            whole = {"times": has_times, "headers": client.reads_headers}
+            whole = {"times": has_times, "headers": client.reads_headers, "empty": client.reads_empty}
             expected = contents(sent, **whole)
             assert expected == contents(read(client, topic, len(sent)), **whole), f"{name} reads what {writer} wrote"
             assert contents(sent, times=has_times) == contents(topics.read(topic, len(sent)), times=has_times), writer

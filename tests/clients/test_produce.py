@@ -7,6 +7,7 @@ from tests.clients.records import contents, large, numbered, odd, values
 from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long
+READS_NO_EMPTY = "reads an empty key, value or header as null"
 
 
 def produce(client, topic, records, *, compression="none", acks="all", idempotent=False):
@@ -17,7 +18,7 @@ def produce(client, topic, records, *, compression="none", acks="all", idempoten
 
 def same(client, sent, found):
     """What was read is what was written, as far as this client has a way to say it."""
-    whole = {"times": client.sets_time, "headers": client.reads_headers}
+    whole = {"times": client.sets_time, "headers": client.reads_headers, "empty": client.reads_empty}
     assert contents(sent, **whole) == contents(found, **whole)
 
 
@@ -64,7 +65,9 @@ def test_an_idempotent_producer_is_taken_as_one(client, topics):
 
 
 @pytest.mark.feature("odd records")
-def test_headers_nulls_empty_values_and_times_arrive(client, topics):
+def test_headers_nulls_empty_values_and_times_arrive(client, topics, record_property):
+    if not client.reads_empty:
+        record_property("note", READS_NO_EMPTY)
     topic = topics.new()
     sent = odd()
     try:
