@@ -13,6 +13,10 @@ if TYPE_CHECKING:
 
 
 def operations(routes: Iterable[Route]) -> str:
-    """Return the text of the module. Its paths begin with this cluster, `/v3/clusters/-`."""
-    table = {route.name: (route.method, route.path.replace("{cluster_id}", "-")) for route in routes if route.name}
+    """Return the text of the module. Its paths mean this cluster; those below `/v3/clusters/-/` are relative."""
+    table = {
+        route.name: (route.method, route.path.replace("{cluster_id}", "-").removeprefix("/v3/clusters/-/"))
+        for route in routes
+        if route.name
+    }
     return f"export const OPERATIONS = {msgspec.json.encode(table).decode()};\n"

@@ -44,7 +44,7 @@ async def test_pages_use_operations_that_exist(api):
     """The node makes their table from its routes."""
     table = (await api("GET", "/console/operations.js")).body.decode()
     known = json.loads(table.removeprefix("export const OPERATIONS = ").removesuffix(";\n"))
-    assert ["GET", "/v3/clusters/-/topics/{topic}"] == known["getKafkaTopic"]
+    assert ["GET", "topics/{topic}"] == known["getKafkaTopic"]
     names = {
         name for path in files(".js") for name in re.findall(r'(?:call|stream|addressOf)\("(\w+)"', path.read_text())
     }

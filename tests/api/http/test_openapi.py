@@ -143,7 +143,7 @@ async def test_the_console_finds_each_operation_that_it_calls(api):
     answer = await api("GET", "/console/operations.js")
     assert (200, "text/javascript; charset=utf-8") == (answer.status, answer.headers["Content-Type"])
     table = json.loads(re.fullmatch(rb"export const OPERATIONS = (.*);\n", answer.body)[1])
-    assert ["GET", "/v3/clusters/-/topics/{topic}"] == table["getKafkaTopic"]
+    assert ["GET", "topics/{topic}"] == table["getKafkaTopic"]
     scripts = "".join(path.read_text() for path in ASSETS.glob("*.js"))
     called = set(re.findall(r'\b(?:call|stream|send|addressOf)\(\s*"(\w+)"', scripts))
     assert set() == called - set(table)

@@ -65,7 +65,7 @@ async function lostStream(error) {
 /** The address of an operation, for `curl` and links. */
 export function addressOf(operation, parameters = {}) {
   const left = { ...parameters };
-  const path = OPERATIONS[operation][1].replace(/\{(\w+)\}/g, (_, name) => {
+  const path = OPERATIONS[operation][1].replace(/^[^/]/, "/v3/clusters/-/$&").replace(/\{(\w+)\}/g, (_, name) => {
     const value = left[name];
     delete left[name];
     if (/^\.\.?$/.test(value)) throw new Error(`A browser cannot ask for the name "${value}": use the command line.`);
