@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -53,7 +53,9 @@ from broker.machine import THIS_MACHINE
 from broker.node import Node
 from broker.partition_fetches import READ_ALL_S
 from broker.voter_formation import VoterFormation, cluster_of_records
-from kraft.errors import DamagedError
+from kraft.errors import DamagedError, OtherHistoryError, WrongVotersError
+from kraft.formation import set_journal_aside
+from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
 from metadata.image import Endpoint
 from wire.errors import RefusedError
@@ -119,14 +121,28 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
             "insecure.listeners=true: anyone who can reach this node's listeners can read and delete everything"
         )
     try:
-        serve = _serve(
-            config, tls, identity, formation, holder, systemd=systemd, ready_line=options.ready_line, is_new=is_new
-        )
-        return asyncio.run(serve)
+        serve = partial(_serve, config, tls, identity, holder=holder, systemd=systemd, ready_line=options.ready_line)
+        return _run(config, serve, formation, is_new=is_new)
     except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
         if (message := full_disk_message(error, config)) is not None:
             return _refuse(StartError(message), EXIT_FAILURE)
         return _refuse(error, EXIT_USAGE if isinstance(error, ConfigError) else EXIT_FAILURE)
+
+
+def _run(
+    config: NodeConfig, serve: Callable[..., Coroutine[Any, Any, int]], formation: Formation | None, *, is_new: bool
+) -> int:
+    """Run the node, and start it again whenever all that it has in memory turns out to be of another history (S22)."""
+    while True:
+        try:
+            return asyncio.run(serve(formation, is_new=is_new))
+        except WrongVotersError as error:
+            raise ConfigError(str(error)) from None
+        except OtherHistoryError as error:
+            event_log.logger().error("node starts again", reason=str(error), sets_journal_aside=error.gives_up_journal)
+            formation, is_new = None, False
+            if error.gives_up_journal:
+                set_journal_aside(config.metadata_directory, f"{SET_ASIDE}-{time_label(THIS_MACHINE.clock.wall_ms())}")
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -379,7 +395,10 @@ class _Process:
             self._listeners.append(listener)
 
     async def run(self, *, is_new: bool) -> int:
-        """Run until a signal or a failure; returns the exit code. `is_new`: this process has formatted the node."""
+        """Run until a signal or a failure; returns the exit code, or raises OtherHistoryError.
+
+        `is_new`: this process has formatted the node.
+        """
         admin = partial(self._node.admin, timeout_s=FIRST_USER_S)
         users = self._loop.create_task(
             create_users(self._config.node_directory, admin, self._known_users, is_forming=is_new)
@@ -394,8 +413,13 @@ class _Process:
         await asyncio.wait({stop, failed}, return_when=asyncio.FIRST_COMPLETED)
         for task in (ready, stop, failed, log_rotation, users, first_user, renewal, watchdog):
             task.cancel()
-        if (error := self._node.failure) is not None:
-            if isinstance(error, ForeignMetadataError):
+        if isinstance(error := self._node.failure, OtherHistoryError):
+            await asyncio.gather(*(listener.drain(ALONE_S) for listener in self._listeners))
+            if self._stop_requested.is_set():
+                return EXIT_OK
+            raise error
+        if error is not None:
+            if isinstance(error, ForeignMetadataError | DamagedError | ConfigError):
                 _refuse(error, EXIT_FAILURE)
             else:
                 self._log.error("node failed", exc_info=error)

@@ -8,10 +8,13 @@ order, and before it gets the answer to a proposal or a wait at that index.
 import threading
 from collections.abc import Callable
 
+from broker.configuration.config_values import ConfigError
 from broker.errors import ForeignMetadataError
+from kraft.errors import OtherHistoryError
 from metadata import codec
 from metadata.apply import apply
 from metadata.delta import Delta
+from metadata.directory_proofs import has_passed, position_of
 from metadata.image import Image
 
 OnImage = Callable[[Image, Delta], None]
@@ -30,6 +33,8 @@ class ClusterImage:
         """`on_bug` is called on the loop if an observer raises: the node must stop, since it missed a change."""
         self.image = Image.empty(cluster_id)
         """The latest image that the loop has observed."""
+        self.on_advance: Callable[[Image], None] = lambda _: None
+        """Called on the loop with each new image, before the observers and also if its delta is empty."""
         self._post = post
         self._on_bug = on_bug
         self._observers: list[OnImage] = []
@@ -61,8 +66,14 @@ class ClusterImage:
             image = codec.decode_snapshot(snapshot)
         except codec.MalformedMetadataError as error:
             raise ForeignMetadataError(f"snapshot {index}: {error}") from None
-        assert image.cluster_id == self._applied.cluster_id, (image.cluster_id, self._applied.cluster_id)
+        if image.cluster_id != self._applied.cluster_id:
+            raise ConfigError(
+                f"the metadata is that of cluster {image.cluster_id}, but this node belongs to "
+                f"{self._applied.cluster_id}: put this node's own metadata directory back"
+            )
         assert image.applied_index <= index, (image.applied_index, index)
+        if not has_passed(image, position_of(self._applied)):
+            raise OtherHistoryError("the quorum's snapshot does not continue what this node has applied")
         self._publish(image, Delta.between(self._applied, image))
 
     def _publish(self, image: Image, delta: Delta) -> None:
@@ -79,10 +90,9 @@ class ClusterImage:
             self._unobserved = None
         assert delta is not None
         self.image = image
-        if delta.is_empty:
-            return
         try:
-            for observer in self._observers:
+            self.on_advance(image)
+            for observer in () if delta.is_empty else self._observers:
                 observer(image, delta)
         except Exception as error:  # noqa: BLE001 - whatever the reason, this node no longer follows the metadata
             self._on_bug(error)

@@ -7,6 +7,7 @@ A directory of another cluster or node is refused. Invariants:
 
 import asyncio
 import contextlib
+import math
 import threading
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -18,11 +19,14 @@ from broker.disk_space import DiskSpace
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.metrics import Histogram
+from broker.proofs import Proofs
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
+from logstore.set_aside import SET_ASIDE, Reason, permanent_place
 from logstore.storage import Storage  # noqa: TC001 - a type of the wiring, as the others here
+from metadata.broker_reports import SetAsideRecords
 from metadata.topic_names import INTERNAL_TOPICS
 from wire.errors import ErrorCode, RefusedError
 
@@ -31,6 +35,8 @@ PARALLEL_SYNCS: Final = 2
 """Per directory. More would not be faster, since a file system's journal commits for all at once, and each costs a
 thread switch: 4 take a fifth more CPU for a replicated GB than 2."""
 TICK_S: Final = 1.0
+MEASURING_SHARE: Final = 0.005
+"""The share of the loop's time that measuring what is set aside may take."""
 
 Task = Callable[[], object]
 
@@ -93,6 +99,10 @@ class LogDirectories:
         """`on_offline` is called once for each directory that fails, with its partitions (S19)."""
         self.defaults = defaults
         self.directory_ids: tuple[UUID, ...] = ()
+        self.proofs = Proofs(machine.new_id())
+        self.set_aside: tuple[SetAsideRecords, ...] = ()
+        """What is set aside for good in each directory that has any (S21), as last measured."""
+        self._measure_at_ms = 0.0
         self._config = config
         self._cluster_id = cluster_id
         self._loop = loop
@@ -151,7 +161,8 @@ class LogDirectories:
         for directory in self._directories:
             await self._loop.run_in_executor(self._recovery, directory.open, config_of)
             self._opened.append(directory)
-            self._homes.update(dict.fromkeys(directory.logs, directory))
+            self.proofs.open(directory)
+            self._add_homes(directory)
             self._log.info(
                 "log directory opened",
                 path=directory.path,
@@ -161,6 +172,7 @@ class LogDirectories:
             )
         self._recovery.shutdown()
         self._owner_loop.begin()
+        self._measure_set_aside()
         for log in self.logs():
             if log.damaged_from is not None:
                 self._log.error(
@@ -169,6 +181,21 @@ class LogDirectories:
                     partition=log.partition,
                     damaged_from=log.damaged_from,
                 )
+
+    def _add_homes(self, directory: LogDirectory) -> None:
+        """Note where each log lies. Of two logs of a partition, as when a disk returns after a start without it, the
+        one that was used last stays, unless it is empty.
+        """
+        for key in list(directory.logs):
+            if (other := self._homes.get(key)) is None:
+                self._homes[key] = directory
+                continue
+            former, self._homes[key] = sorted((directory, other), key=partial(self._rank, key))
+            self._set_aside(former, key, "duplicate")
+
+    def _rank(self, key: tuple[UUID, int], directory: LogDirectory) -> tuple[bool, int, int]:
+        end_offset = directory.logs[key].log_end_offset
+        return end_offset > 0, self.proofs.broker_epoch_of(directory), end_offset
 
     async def maintain(self) -> None:
         """Until cancelled: sync by time, write checkpoints, delete old segments."""
@@ -179,6 +206,8 @@ class LogDirectories:
             for directory in self._directories:
                 directory.tick(int(now_ms))
             self.space.check()
+            if now_ms >= self._measure_at_ms:
+                self._measure_set_aside()
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
                 checkpoint_ms = now_ms
                 for directory in self._directories:
@@ -198,7 +227,8 @@ class LogDirectories:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
         self.space.close()
         for directory in self._opened:
-            directory.close()
+            # S10: only a registration reports a crash to the controller.
+            directory.close(is_clean=directory.was_clean_shutdown or self.proofs.has_registered)
         self._opened.clear()
         self._recovery.shutdown()
         self._jobs.shutdown()
@@ -251,6 +281,38 @@ class LogDirectories:
         home = self._homes.pop((topic_id, partition), None)
         if home is not None:
             home.delete_log(topic_id, partition)
+
+    def set_unknown_aside(self, topic_id: UUID, partition: int) -> None:
+        """Set aside a log that the metadata does not assign to this broker (S21); raises RefusedError, OSError."""
+        key = (topic_id, partition)
+        if (home := self._homes.get(key)) is not None:
+            self._set_aside(home, key, "unknown")
+            del self._homes[key]
+
+    def _set_aside(self, directory: LogDirectory, key: tuple[UUID, int], reason: Reason) -> None:
+        log = directory.logs[key]
+        if not log.size_bytes:
+            directory.delete_log(*key)
+            return
+        path = directory.set_log_aside(*key, permanent_place(reason, self._clock.wall_ms()))
+        self._log.error("records set aside", log=log.name, end_offset=log.log_end_offset, place=path)
+        self.on_set_aside()
+
+    def on_set_aside(self) -> None:
+        """Measure what is set aside at the next tick."""
+        self._measure_at_ms = 0.0
+
+    def _measure_set_aside(self) -> None:
+        """Measure now, and again and again while there is something: an operator may delete it at any time."""
+        began_ms, found = self._clock.monotonic_ms(), []
+        for directory in self._opened:
+            with contextlib.suppress(OSError):  # the next write or sync reports the error
+                if size_bytes := directory.set_aside_bytes():
+                    path = f"{directory.path}/{SET_ASIDE}"
+                    found.append(SetAsideRecords(broker_id=self._config.node_id, path=path, size_bytes=size_bytes))
+        self.set_aside = tuple(found)
+        took_ms = self._clock.monotonic_ms() - began_ms
+        self._measure_at_ms = began_ms + took_ms / MEASURING_SHARE if found else math.inf
 
     def is_offline(self, topic_id: UUID, partition: int) -> bool:
         """Whether the partition's directory has failed (S19)."""

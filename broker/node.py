@@ -32,6 +32,7 @@ from broker.controller.damage_reports import DamageReports
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.controller.producer_ids import ProducerIds
+from broker.controller.registration import Registration
 from broker.coordination.host import HostContext
 from broker.coordination.shard import ShardContext
 from broker.errors import OutcomeUnknownError
@@ -48,6 +49,7 @@ from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
 from broker.quorum_membership import update_peers
 from broker.reconciler import Reconciler
+from broker.recovery import Recovery
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
@@ -67,6 +69,7 @@ from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.controller import Controller
 from metadata.elections import next_leader
 from metadata.image import Broker, CommandId, Endpoint, Image, Topic
+from metadata.recovery_plan import RecoveryReport
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -120,6 +123,7 @@ class Node:
         self.replication_tls: ssl.SSLContext | None = None
         self._session = ControllerSession(config.broker_session_timeout_ms)
         self._heartbeats: Heartbeats | None = None
+        self._registration: Registration | None = None
         self.condition = self._new_condition()
         self._fetchers = Fetchers(self._fetch_settings(), self._run)
         self._damage_reports = DamageReports(lambda: self.image, self._fetchers, lambda: self._heartbeats)
@@ -137,6 +141,7 @@ class Node:
         self._cleaning = self._log_cleaning()
         self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
         self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
+        self._recovery = self._new_recovery()
         self._sequence = itertools.count()
         self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
@@ -177,7 +182,8 @@ class Node:
     async def start_quorum(self) -> None:
         """Join the quorum. Call this first, since an election takes a while."""
         self.quorum.on_failure(self.fail)
-        self.quorum.on_request(self._controller.answer_peer)
+        self.quorum.on_request(self._recovery.answer_peer)
+        self._cluster_image.on_advance = self._directories.proofs.on_image
         self.dynamic_config.observe(self._directories.on_config_change)
         self._cluster_image.observe(self.dynamic_config.on_image_change)
         self._cluster_image.observe(self.authorizer.on_image_change)
@@ -207,10 +213,11 @@ class Node:
         """
         self.replication_tls = replication_tls
         await self._directories.open(self._reconciler.config_of)
+        self._registration = self._new_registration(http, listeners or {})
         self._heartbeats = Heartbeats(
             self._link,
             self.quorum,
-            self._registration(http, listeners or {}),
+            self._registration,
             session=self._session,
             report=self.condition.report,
             interval_ms=self.config.broker_heartbeat_interval_ms,
@@ -227,6 +234,7 @@ class Node:
         self._heartbeats.report_lost("MISSING", self._directories.vanished_partitions())
         self._run(self._heartbeats.run(), "heartbeats")
         self._run(self._in_sync_changes.run(), "in-sync replicas")
+        self._run(self._reconciler.comparisons.run(), "log comparisons")
         self._run(self._directories.maintain(), "log maintenance")
         self._run(self._directories.space.run(), "freeing of full disks")
         self._run(self._full_disks.run(), "handover from full disks")
@@ -337,6 +345,19 @@ class Node:
             clock=self._clock,
             hanging_transactions=lambda: self.hanging_watch.summary,
             full_disks=self._directories.space.full_disks,
+            set_aside=lambda: self._directories.set_aside,
+            refusal=lambda: None if self._registration is None else self._registration.refusal,
+        )
+
+    def _new_recovery(self) -> Recovery:
+        return Recovery(
+            self.quorum,
+            self._controller,
+            broker_id=self.broker_id,
+            image=lambda: self.image,
+            directories=self._directories,
+            registration=lambda: self._registration,
+            replica=self.replica,
         )
 
     def _new_replica_context(self) -> ReplicaContext:
@@ -352,6 +373,7 @@ class Node:
             on_damage=self._damage_reports.report,
             is_up_to_date=lambda: self._session.is_up_to_date(self._clock.monotonic_ms()),
             has_live_session=lambda: self._session.is_live(self._clock.monotonic_ms()),
+            on_set_aside=self._directories.on_set_aside,
             counts=self.counts,
         )
 
@@ -362,6 +384,7 @@ class Node:
             directories=self._directories,
             make_replica=self._make_replica,
             fetchers=self._fetchers,
+            quorum=self.quorum,
             topic_defaults=self.config.topic_defaults,
             loop=self._loop,
             on_failed_replica=lambda key: self._on_disk_failure([key]),
@@ -409,12 +432,12 @@ class Node:
             next_producer_id=lambda: self.image.next_producer_id,
         )
 
-    def _registration(self, http: Endpoint, listeners: Mapping[str, Endpoint]) -> RegistrationRequest:
+    def _new_registration(self, http: Endpoint, listeners: Mapping[str, Endpoint]) -> Registration:
         host, port = self.config.advertised_peer
-        return RegistrationRequest(
+        request = RegistrationRequest(
             broker_id=self.broker_id,
             cluster_id=self.cluster_id,
-            incarnation_id=self.machine.new_id(),
+            incarnation_id=self._directories.proofs.incarnation_id,
             directory_ids=self._directories.directory_ids,
             http=http,
             peer=Endpoint(host, port),
@@ -422,7 +445,9 @@ class Node:
             replication_listener=self.config.replication_listener if listeners else None,
             rack=self.config.rack,
             clean_shutdown=self._directories.was_clean_shutdown,
-            has_partitions=bool(self._directories.logs()),
+        )
+        return Registration(
+            request, link=self._link, quorum=self.quorum, directories=self._directories, image=lambda: self.image
         )
 
     # ---- for listeners
@@ -436,7 +461,8 @@ class Node:
         if self.broker_epoch is None:
             raise RefusedError(
                 ErrorCode.BROKER_NOT_AVAILABLE,
-                f"node {self.broker_id} is starting, nothing was changed: try again soon",
+                self.condition.standstill()
+                or f"node {self.broker_id} is starting, nothing was changed: try again soon",
             )
         command_id = CommandId(broker_id=self.broker_id, broker_epoch=self.broker_epoch, sequence=next(self._sequence))
         with audited(change_of(request)):
@@ -451,6 +477,10 @@ class Node:
                 ErrorCode.REQUEST_TIMED_OUT, f"done, but node {self.broker_id} has not applied it yet: check again soon"
             ) from None
         return answer
+
+    async def recover(self, *, dry_run: bool, timeout_s: float) -> RecoveryReport:
+        """See `Recovery.recover`."""
+        return await self._recovery.recover(dry_run=dry_run, timeout_s=timeout_s)
 
     @property
     def topic_defaults(self) -> Mapping[str, str]:
@@ -490,6 +520,8 @@ class Node:
 
     def readiness(self) -> list[str]:
         """Why this node should get no traffic; empty if it is ready."""
+        if (standstill := self.condition.standstill()) is not None:
+            return [standstill]
         return readiness_reasons(
             self.quorum,
             voter_id=self.broker_id if self.config.is_voter else None,

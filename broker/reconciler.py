@@ -5,6 +5,8 @@ requested partition is done at once. Invariants:
 - S10: a broker leads only under the epoch of this process's registration, never under an earlier one.
 - S17: folders belong to topic ids. A folder whose id a caught-up image does not have is deleted, and so is a replica
   that the image assigns to other brokers only.
+- S21: such a folder is set aside instead, unless its directory has proved to be of the image's history.
+- S22: a log that may be of another history is compared with the leader's before it follows.
 - S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
 - S18: a damaged replica neither leads nor follows until the image no longer counts on it; then it starts empty.
 - L1: what a full disk refuses is retried, since no event says that it has space.
@@ -17,14 +19,18 @@ from uuid import UUID
 from broker.event_log import logger
 from broker.log_directories import LogDirectories
 from broker.replication.fetchers import Fetchers
+from broker.replication.log_comparison import LogComparisons
 from broker.replication.replica import Replica
+from kraft.quorum import MetadataQuorum
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
 from metadata import topic_configs
 from metadata.broker_settings import dynamic_topic_defaults
 from metadata.delta import Delta
+from metadata.directory_proofs import is_ended_by_recovery
 from metadata.elections import next_leader
 from metadata.image import Image, Partition, Topic
+from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
 SLICE_S = 0.005
@@ -44,6 +50,7 @@ class Reconciler:
         directories: LogDirectories,
         make_replica: MakeReplica,
         fetchers: Fetchers,
+        quorum: MetadataQuorum,
         topic_defaults: Mapping[str, str],
         loop: asyncio.AbstractEventLoop,
         on_failed_replica: Callable[[tuple[UUID, int]], None],
@@ -56,6 +63,8 @@ class Reconciler:
         """
         self._broker_id = broker_id
         self._fetchers = fetchers
+        self._proofs = directories.proofs
+        self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
         self.topic_defaults = topic_defaults
         """The values for topics without a setting of their own, by topic key: dynamic ones, else `topic_defaults`."""
@@ -86,8 +95,10 @@ class Reconciler:
         for log in self._directories.logs():
             state = self._image.partition(*log.key)
             if state is None or self._broker_id not in state.replicas:
-                self._log.info("folder of an unassigned replica deleted", topic=log.topic_name, partition=log.partition)
+                self._log.info("folder of an unassigned replica removed", topic=log.topic_name, partition=log.partition)
                 self._delete(log.topic_id, log.partition)
+            elif self._proofs.verdict_on(log.key) is Verdict.UNPROVEN or not log.size_bytes:
+                self._proofs.settle(log.key)
         self._reconcile_all_soon()
 
     def missing_replicas(self) -> list[tuple[UUID, int]]:
@@ -113,6 +124,7 @@ class Reconciler:
         """Neither lead nor follow these partitions: their disk failed (S19), or this process stops."""
         for key in list(partitions):
             self._fetchers.unfollow(key)
+            self.comparisons.cancel(key)
             if (replica := self.replicas.get(key)) is not None:
                 replica.abandon()
 
@@ -142,6 +154,8 @@ class Reconciler:
         self._image = image
         if delta.broker_configs_changed:
             self._take_defaults()
+        if (mine := image.brokers.get(self._broker_id)) is not None and is_ended_by_recovery(mine):
+            self.unregistered()  # S21: a replica that a recovery takes away is not deleted
         if self._broker_epoch is None:
             return  # `on_registered` reconciles everything
         for topic_id, topic in delta.deleted_topics.items():
@@ -242,7 +256,7 @@ class Reconciler:
 
     def _reconcile(self, topic_id: UUID, partition: int) -> None:
         topic = self._image.topics.get(topic_id)
-        if topic is None or partition >= len(topic.partitions):
+        if topic is None or partition >= len(topic.partitions) or self._broker_epoch is None:
             return
         state = topic.partitions[partition]
         if self._broker_id not in state.replicas:
@@ -264,11 +278,13 @@ class Reconciler:
 
     def _take_role(self, replica: Replica, topic: Topic, state: Partition) -> None:
         leader = self._image.leader_of(topic, replica.partition)
+        self.comparisons.cancel(replica.key)
         if self._directories.is_offline(*replica.key):
             leader = None
             self._report_if_counted(replica.key, state)
         if leader is not None and leader.broker_id == self._broker_id and leader.epoch == self._broker_epoch:
             self._fetchers.unfollow(replica.key)
+            self._proofs.settle(replica.key)
             replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
             return
         replica.resign()
@@ -289,19 +305,35 @@ class Reconciler:
         void once the controller has processed the damage report (S3).
         """
         log = replica.log
+        is_doubted = self._proofs.verdict_on(replica.key) is not Verdict.FITS
         if log.damaged_from is None:
-            return True
+            return not is_doubted or self._is_compared(replica, state)
         is_reported = self._on_damage(replica)
         if not is_reported or self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             return False
         self._log.warning("damaged replica starts empty", log=log.name, damaged_from=log.damaged_from)
         self._fetchers.unfollow(replica.key)  # S11: a fetch in flight is not for the empty log
         try:
+            if is_doubted and log.size_bytes:
+                replica.truncate_to(log.log_start_offset, may_be_committed=True)
             replica.truncate_fully_and_start_at(log.log_start_offset)
         except (OSError, RefusedError) as error:
             self._retry_later(replica.key, error)
             return False
+        self._proofs.settle(replica.key)
         return log.damaged_from is None
+
+    def _is_compared(self, replica: Replica, state: Partition) -> bool:
+        """Whether a doubted log may follow: the cluster counts on it only once it was compared or elected (S3)."""
+        if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
+            self._proofs.settle(replica.key)
+            return True
+        self.comparisons.begin(replica, state.leader)
+        return False
+
+    def _on_compared(self, key: tuple[UUID, int]) -> None:
+        self._proofs.settle(key)
+        self.reconcile_soon([key])
 
     def _min_in_sync_replicas(self, topic: Topic) -> int:
         return topic_configs.min_in_sync_replicas(topic.configs, self.topic_defaults)
@@ -337,9 +369,14 @@ class Reconciler:
         replica = self.replicas.pop((topic_id, partition), None)
         if replica is not None:
             replica.abandon()
+        self.comparisons.cancel((topic_id, partition))
         try:
-            self._directories.delete(topic_id, partition)
-        except OSError as error:
+            if self._proofs.verdict_on((topic_id, partition)) is Verdict.FITS:
+                self._directories.delete(topic_id, partition)
+            else:
+                self._directories.set_unknown_aside(topic_id, partition)
+                self._proofs.settle((topic_id, partition))
+        except (OSError, RefusedError) as error:
             self._log.error(
-                "partition folder not deleted", topic_id=str(topic_id), partition=partition, reason=str(error)
+                "partition folder not removed", topic_id=str(topic_id), partition=partition, reason=str(error)
             )

@@ -176,6 +176,7 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[dict[str,
         "server": None,
         "healthy": None,
         "reasons": [],
+        "notices": [],
         "hints": [],
         "nodes": nodes,
         "leader_id": None,
@@ -249,6 +250,7 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     document["internal_topics"] = _internal_topics(client)
     nodes = document["nodes"]
     brokers = list_brokers(client, with_lag=True)
+    document["notices"] = health.get("notices", [])
     document["hints"] = _hints(health, brokers)
     for broker in brokers:
         row = next((row for row in nodes if row["node_id"] == broker["broker_id"]), None)

@@ -21,12 +21,14 @@ import logging
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from crc32c import crc32c
 from pysyncobj import SyncObjConf
 
 from kraft.disk import Disk, PosixDisk
 from kraft.entry_kinds import EntryKind
-from kraft.errors import NotLeader, OutcomeUnknown, QuorumError
+from kraft.errors import DamagedError, NotLeader, OutcomeUnknown, QuorumError, WrongVotersError
 from kraft.formation import open_journal
+from kraft.journal import FILE_NAME as JOURNAL_FILE
 from kraft.pinned_syncobj import LEADER
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.raft_messages import RaftMessage
@@ -86,7 +88,8 @@ class Core(Replication):
         on_role_change: Callable[[RoleChange], None] = lambda _: None,
         on_failure: Callable[[BaseException], None] = lambda _: None,
     ) -> None:
-        """Open the metadata directory and restore the state machine; raises DamagedError, OSError, or what it raises.
+        """Open the metadata directory and restore the state machine; raises DamagedError, WrongVotersError, OSError, or
+        what the state machine raises.
 
         `on_applied` gets the last applied index, at most once per tick, after the outcomes of that tick's proposals.
         """
@@ -120,7 +123,11 @@ class Core(Replication):
         others = [Voter(node_id) for node_id in sorted(config.voters) if node_id != config.node_id]
         super().__init__(Voter(config.node_id), others, self._library_config(), transport)
         self.links = StampingTransport(transport, self.journal.directory_id.bytes)
-        self._recover(snapshot)
+        try:
+            self._recover(snapshot)
+        except BaseException:
+            self.journal.close()
+            raise
         if not others:
             self.campaign_at = self.now()
 
@@ -149,6 +156,10 @@ class Core(Replication):
         while self.applied < self.committed:
             self.apply_committed()
         self._reported_applied = self.applied
+        if self.directories and self.directories.keys() != self.config.voters.keys():
+            raise WrongVotersError(self.config.voters, self.directories)
+        if self.journal.last_term > self.current_term:
+            self.store_term(self.journal.last_term, self.config.node_id)  # an older file: it may have voted then
 
     # Tick
 
@@ -188,7 +199,7 @@ class Core(Replication):
 
     def on_message(self, voter: Voter, message: RaftMessage) -> None:
         """Handle a message that the transport has validated."""
-        if self.failure is not None or self._is_closed:
+        if self.failure is not None or self._is_closed or self.foreign.ignores(voter.id, message, self.now()):
             return
         try:
             self._handlers[message["type"]](self, voter, message)
@@ -257,6 +268,16 @@ class Core(Replication):
             index = self._append(EntryKind.NO_OP, b"")
             self._waiting[index] = (self.current_term, _all_of(self._open_barriers, index))
 
+    def skip(self, count: int, outcome: Outcome) -> None:
+        """Append `count` empty entries, and call `outcome` with the last one's index once it is applied."""
+        if not self.is_leader:
+            outcome(None, NotLeader(self.leader_id))
+            return
+        for _ in range(count):
+            self._append(EntryKind.NO_OP, b"")
+        index = self.journal.last_index
+        self._waiting[index] = (self.current_term, _all_of([outcome], index))
+
     def _append(self, kind: EntryKind, payload: bytes) -> int:
         index = self.journal.last_index + 1
         self.journal.add(kind.prefix + payload, index, self.current_term)
@@ -311,8 +332,8 @@ class Core(Replication):
                 self.count_match(voter)
             # After a restart of the whole cluster voters need the committed directories before any new commit.
             self.journal.mark_commit_index()
-        else:
-            assert kind == EntryKind.NO_OP, f"entry {index} is of the unknown kind {kind}: written by a later version?"
+        elif kind != EntryKind.NO_OP:
+            raise DamagedError(self.disk.path(JOURNAL_FILE), f"entry {index} is of a kind ({kind}) of a later release")
         return None
 
     def restore(self, snapshot: Snapshot) -> None:
@@ -397,6 +418,10 @@ class Core(Replication):
         return None if self.leader is None else self.leader.id
 
     @property
+    def foreign_leader_id(self) -> int | None:
+        return self.foreign.leader_id(self.now()) if self.leader is None else None
+
+    @property
     def term(self) -> int:
         return self.current_term
 
@@ -422,6 +447,15 @@ class Core(Replication):
         applied = [entry for entry in entries if entry[1] <= self.applied]
         commands = [(index, command[1:]) for command, index, _term in applied if command[0] == EntryKind.APPLICATION]
         return commands, applied[-1][1] + 1
+
+    def contradicts_observer(self, applied_index: int, command_index: int, command_crc: int) -> bool:
+        """Whether an observer that has applied this much, and this command last, has another history (S22)."""
+        if self.is_followed and self.journal.last_index < applied_index:
+            return True
+        if not self.journal.first_index < command_index <= self.applied:
+            return False
+        entry = self.journal.entries_between(command_index, command_index)[0][0]
+        return entry[0] != EntryKind.APPLICATION or crc32c(entry[1:]) != command_crc
 
     def snapshot_for_observer(self) -> tuple[int, bytes]:
         """(last applied index, the state machine's snapshot at it)."""

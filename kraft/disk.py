@@ -7,8 +7,11 @@ Invariants: a write is complete or raises OSError; a file is not used after a fa
 mark pages as clean that never reached the disk.
 """
 
+import contextlib
 import fcntl
 import os
+from collections.abc import Iterable
+from itertools import count
 from pathlib import Path
 from typing import Protocol
 
@@ -145,6 +148,18 @@ class PosixDisk:
         if self._lock >= 0:
             os.close(self._lock)
             self._lock = -1
+
+
+def move_files(directory: Path, names: Iterable[str], folder_name: str) -> None:
+    """Move these files, as far as they exist, durably into a new folder in the directory."""
+    candidates = (directory / (folder_name if number == 1 else f"{folder_name}-{number}") for number in count(1))
+    folder = next(candidate for candidate in candidates if not candidate.exists())
+    folder.mkdir()
+    for name in names:
+        with contextlib.suppress(FileNotFoundError):
+            (directory / name).rename(folder / name)
+    _sync_directory(folder)
+    _sync_directory(directory)
 
 
 def _sync_directory(directory: Path) -> None:

@@ -7,6 +7,8 @@ Invariants
   contact with a majority (thesis 4.2.3).
 - A voter counts once per term, and only with its committed directory. With another one it neither votes nor campaigns
   (kraft/voter_directories.py).
+- In its first elections a process waits for all connected voters, and yields to one that has committed more than its
+  own log holds: a majority that was put back from a backup then gets the newer metadata of the others (S22).
 - Term and vote are durable before any reply that depends on them (S16).
 """
 
@@ -20,6 +22,9 @@ from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage
 from kraft.voters import Voter
 
+PATIENT_ROUNDS = 3
+"""How many pre-votes after a start wait for the answers of all connected voters."""
+
 
 class Elections(PinnedSyncObj):
     """A subclass sets `config`, `journal` and `directories` before it calls the constructor."""
@@ -31,6 +36,8 @@ class Elections(PinnedSyncObj):
         super().__init__(*arguments)
         self.leader_contact_at = -math.inf
         self._pre_votes: set[int] | None = None
+        self._awaited: set[Voter] = set()
+        self._patient_rounds = PATIENT_ROUNDS
         self._has_won_pre_vote = False
         self._votes: tuple[int, set[int]] = (0, set())
 
@@ -69,6 +76,8 @@ class Elections(PinnedSyncObj):
         if not self.has_committed_directory:
             return
         self._pre_votes = {self.config.node_id}
+        self._awaited = set(self.connected) if self._patient_rounds > 0 else set()
+        self._patient_rounds -= 1
         for voter in self.others:
             self.links.send(voter, self._candidacy("pre_vote", self.current_term + 1))
         self._campaign_if_winnable()
@@ -87,8 +96,9 @@ class Elections(PinnedSyncObj):
         return {"type": kind, "term": term, "last_log_index": last_index, "last_log_term": last_term}
 
     def _campaign_if_winnable(self) -> None:
-        if self._pre_votes is not None and self.is_majority(len(self._pre_votes)):
+        if self._pre_votes is not None and self.is_majority(len(self._pre_votes)) and not self._awaited:
             self._pre_votes = None
+            self._patient_rounds = 0
             self._has_won_pre_vote = True
             self.campaign_at = -math.inf
 
@@ -125,12 +135,10 @@ class Elections(PinnedSyncObj):
         """Become a follower of this leader, whose term is not below the current one."""
         if term > self.current_term:
             self.store_term(term, None)
-        else:
-            assert self.state != LEADER, f"two leaders in term {term}: {voter} and this node"
-            assert self.leader in {None, voter}, f"two leaders in term {term}: {voter} and {self.leader}"
         if self.state != FOLLOWER:
             self.become_follower()
         self.leader = voter
+        self._patient_rounds = 0
         self.leader_contact_at = self.now()
         self.campaign_at = self.leader_contact_at + self.election_timeout_s()
         self._pre_votes = None
@@ -144,6 +152,8 @@ class Elections(PinnedSyncObj):
             and self._may_vote_for(voter, message)
         )
         answer = {"type": "response_pre_vote", "term": self.current_term}
+        if not granted and self.has_committed_directory:
+            answer |= {"commit_index": self.committed, "last_log_term": self.journal.last_term}
         self.links.send(voter, answer | {"campaign_term": message["term"], "granted": granted})
 
     def on_response_pre_vote(self, voter: Voter, message: RaftMessage) -> None:
@@ -151,15 +161,17 @@ class Elections(PinnedSyncObj):
             # Otherwise the voters would refuse a candidate with an old term for ever, even if only its log is complete.
             self.adopt_term(message["term"])
             return
-        is_current = message["campaign_term"] == self.current_term + 1
-        if (
-            self._pre_votes is not None
-            and is_current
-            and message["granted"]
-            and self.is_from_committed_directory(voter, message)
-        ):
+        if self._pre_votes is None or message["campaign_term"] != self.current_term + 1:
+            return
+        journal = self.journal
+        if message.get("commit_index", 0) > journal.last_index and message.get("last_log_term", 0) >= journal.last_term:
+            self._pre_votes = None
+            self._patient_rounds = PATIENT_ROUNDS
+            return
+        self._awaited.discard(voter)
+        if message["granted"] and self.is_from_committed_directory(voter, message):
             self._pre_votes.add(voter.id)
-            self._campaign_if_winnable()
+        self._campaign_if_winnable()
 
     def on_request_vote(self, voter: Voter, message: RaftMessage) -> None:
         if (

@@ -4,6 +4,8 @@ After `NotLeader` nothing was appended, and the caller may retry at the named le
 may have been committed, and the caller retries with the same command id. `DamagedError` and OSError stop the node.
 """
 
+from collections.abc import Iterable
+
 
 class QuorumError(Exception):
     """Base of the errors that end a proposal or request."""
@@ -23,6 +25,27 @@ class OutcomeUnknown(QuorumError):  # noqa: N818 - the name is the answer
 
 class PeerUnavailable(QuorumError):  # noqa: N818 - the name is the answer
     """The request did not reach the peer, or the peer did not start it."""
+
+
+class OtherHistoryError(Exception):
+    """The quorum goes on from other metadata than this node has applied, so the node must start again (S22).
+
+    `gives_up_journal`: an operator has accepted the quorum's history, and this voter's own is to be set aside first.
+    """
+
+    def __init__(self, reason: str, *, gives_up_journal: bool = False) -> None:
+        super().__init__(reason)
+        self.gives_up_journal = gives_up_journal
+
+
+class WrongVotersError(Exception):
+    """The configuration names other voters than the metadata. Raised at start, before anything is written or sent."""
+
+    def __init__(self, configured: Iterable[int], stored: Iterable[int]) -> None:
+        super().__init__(
+            f"controller.quorum.voters names the voters {sorted(configured)}, but this node's metadata is that of a "
+            f"quorum of {sorted(stored)}; nothing was changed. Give this node the line that the other nodes have"
+        )
 
 
 class DamagedError(Exception):

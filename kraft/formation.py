@@ -8,10 +8,13 @@ Invariant: the journal is created last, so a journal without a term and vote mea
 """
 
 from collections.abc import Callable
+from pathlib import Path
 from uuid import UUID, uuid4
 
 from kraft import journal as journal_file
-from kraft.disk import Disk
+from kraft import snapshot as snapshot_file
+from kraft import term_and_vote as term_and_vote_file
+from kraft.disk import Disk, move_files
 from kraft.entry_kinds import EntryKind
 from kraft.errors import DamagedError
 from kraft.journal import DurableJournal, Entry
@@ -37,15 +40,20 @@ def open_journal(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID]
 
 def format_voter(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID] = uuid4) -> TermAndVote:
     """Create both files durably."""
+    initial = config.initial_directories
+    if initial is not None and initial[config.node_id] != config.directory_id:
+        raise DamagedError(disk.path(journal_file.FILE_NAME), "formation.properties names another directory")
     term_and_vote = TermAndVote(disk, 0, None)
     term_and_vote.store(0, None)
-    if config.initial_directories is None:
+    if initial is None:
         # Not config.directory_id: if only this directory was lost, that id is still committed.
         DurableJournal.create(disk, new_id(), [BASE_ENTRY], 1)
         return term_and_vote
-    assert config.initial_directories[config.node_id] == config.directory_id, (
-        "initial_directories contradict directory_id"
-    )
-    payload = EntryKind.VOTER_DIRECTORIES.prefix + encode_changes(formation(config.initial_directories))
+    payload = EntryKind.VOTER_DIRECTORIES.prefix + encode_changes(formation(initial))
     DurableJournal.create(disk, config.directory_id, [BASE_ENTRY, (payload, 2, 0)], 2)
     return term_and_vote
+
+
+def set_journal_aside(directory: Path, folder_name: str) -> None:
+    """Move the files of a voter that does not run into a new folder beneath them; it then joins as an empty voter."""
+    move_files(directory, (snapshot_file.FILE_NAME, term_and_vote_file.FILE_NAME, journal_file.FILE_NAME), folder_name)

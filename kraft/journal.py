@@ -284,6 +284,9 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         """The size of the file."""
         return self._size_bytes
 
+    def close(self) -> None:
+        self._file.close()
+
     # pysyncobj's interface, by position in the log
 
     def __getitem__(self, item: int) -> Entry:
@@ -308,4 +311,4 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         return self._term_and_vote.voted_for
 
     def _destroy(self) -> None:
-        self._file.close()
+        self.close()

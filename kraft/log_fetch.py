@@ -19,6 +19,8 @@ class FetchLog(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     from_index: int
     wait_ms: int
+    last_command: tuple[int, int] = (0, 0)
+    """The index and CRC of the last command that the observer has applied. Older releases skip it."""
 
 
 class FetchSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -40,6 +42,8 @@ class LogSlice(msgspec.Struct, frozen=True, array_like=True, tag=3):
     is_compacted: bool
     next_index: int
     entries: list[tuple[int, bytes]]
+    is_other_history: bool = False
+    """The voter's log does not continue what the observer has applied. Older releases skip it."""
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=4):

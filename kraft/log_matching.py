@@ -1,7 +1,7 @@
 """Append a leader's entries to a follower's log by the log matching rule (Raft, section 5.3).
 
 Only this module truncates a follower's log. Invariants: it never drops an entry that matches the leader's, in whatever
-order messages arrive, nor a committed one (asserted: a difference there means that the cluster has diverged).
+order messages arrive, nor a committed one. The caller has checked that both logs are of one history (histories.py).
 """
 
 from collections.abc import Sequence
@@ -36,9 +36,7 @@ def match_entries(
     """Make the journal equal to the leader's from `prev_index` on, or return where the two can still agree."""
     if prev_index <= commit_index:
         # Every leader has all committed entries, so the logs agree here.
-        assert journal.term_at(prev_index) in {None, prev_term}, f"the leader's log differs at {prev_index}, committed"
         covered = commit_index - prev_index
-        _assert_agreement(journal, entries[:covered])
         if len(entries) <= covered:
             return Match(commit_index)
         entries = entries[covered:]
@@ -63,9 +61,3 @@ def _append_missing(journal: DurableJournal, commit_index: int, entries: Sequenc
         for missing_command, missing_index, missing_term in entries[position:]:
             journal.add(missing_command, missing_index, missing_term)
         return
-
-
-def _assert_agreement(journal: DurableJournal, entries: Sequence[Entry]) -> None:
-    for _command, index, term in entries:
-        own_term = journal.term_at(index)
-        assert own_term in {None, term}, f"the leader's log differs at the committed entry {index}"

@@ -40,7 +40,10 @@ class AppliedLog(Protocol):
     @property
     def leader_id(self) -> int | None: ...
     @property
+    def foreign_leader_id(self) -> int | None: ...
+    @property
     def last_applied(self) -> int: ...
+    def contradicts_observer(self, applied_index: int, command_index: int, command_crc: int) -> bool: ...
     def committed_entries(self, from_index: int, max_bytes: int) -> tuple[list[tuple[int, bytes]], int] | None: ...
     def snapshot_for_observer(self) -> tuple[int, bytes]: ...
 
@@ -76,7 +79,9 @@ class LogServer:
         except msgspec.MsgspecError as error:
             reply(Outcome.FAILED, f"malformed fetch: {error}".encode())
             return
-        if isinstance(request, FetchSnapshot):
+        if self._log.foreign_leader_id is not None:
+            reply(Outcome.FAILED, b"this voter's metadata is of another history than the leader's")
+        elif isinstance(request, FetchSnapshot):
             reply(Outcome.DONE, encode(self._chunk(request)))
         elif self._has_entries(request) or request.wait_ms <= 0:
             self._answer(request, reply)
@@ -129,6 +134,7 @@ class LogServer:
             is_compacted=found is None,
             next_index=next_index if kept == len(entries) else entries[kept][0],
             entries=entries[:kept],
+            is_other_history=self._log.contradicts_observer(request.from_index - 1, *request.last_command),
         )
         reply(Outcome.DONE, encode(answer))
 

@@ -4,6 +4,7 @@ It fetches from the leader if it knows one, else from another voter. It stores n
 a snapshot and the entries after it. Proposals and barriers end in `NotLeader`.
 
 Invariants: each command is applied once, in the order of the log; the state machine is called on this thread only.
+The member fails with `OtherHistoryError` rather than apply entries of another history to its state (S22).
 """
 
 import asyncio
@@ -14,7 +15,7 @@ import msgspec
 import structlog
 from crc32c import crc32c
 
-from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable, QuorumError
+from kraft.errors import NotLeader, OtherHistoryError, OutcomeUnknown, PeerUnavailable, QuorumError
 from kraft.log_fetch import FetchLog, FetchSnapshot, LogSlice, SnapshotChunk, decode_answer, encode
 from kraft.peer_frames import Channel
 from kraft.peer_transport import PeerTransport
@@ -45,6 +46,7 @@ class ObserverMember:
 
     is_leader = False
     is_followed = False
+    foreign_leader_id = None
 
     def __init__(self, config: QuorumConfig, state_machine: StateMachine, reports: MemberReports) -> None:
         self.leader_id: int | None = None
@@ -59,6 +61,7 @@ class ObserverMember:
         self._chunks_index = 0
         self._must_fetch_snapshot = False
         self._committed = 0
+        self._last_command = (0, 0)
         self._turn = config.node_id  # so that observers start with different voters
         self._avoid_until_s: dict[int, float] = {}
         self._leader_seen_at_s = 0.0
@@ -79,6 +82,9 @@ class ObserverMember:
         outcome(None, NotLeader(self.leader_id))
 
     def barrier(self, outcome: Callable[[object, QuorumError | None], None]) -> None:
+        outcome(None, NotLeader(self.leader_id))
+
+    def skip(self, _count: int, outcome: Callable[[object, QuorumError | None], None]) -> None:
         outcome(None, NotLeader(self.leader_id))
 
     def status(self) -> QuorumStatus:
@@ -122,7 +128,7 @@ class ObserverMember:
 
     async def _ask(self, voter_id: int) -> bool:
         """Fetch from a voter once; False if the next fetch should wait."""
-        request: FetchLog | FetchSnapshot = FetchLog(self.last_applied + 1, LONG_POLL_MS)
+        request: FetchLog | FetchSnapshot = FetchLog(self.last_applied + 1, LONG_POLL_MS, self._last_command)
         if self._must_fetch_snapshot:
             request = FetchSnapshot(self._chunks_index, len(self._chunks))
         try:
@@ -139,6 +145,8 @@ class ObserverMember:
         return self._take_slice(voter_id, answer)
 
     def _take_slice(self, voter_id: int, answer: LogSlice) -> bool:
+        if answer.is_other_history or (answer.entries and answer.entries[0][0] <= self.last_applied):
+            raise OtherHistoryError(f"the metadata of voter {voter_id} does not continue what this node has applied")
         self._update_leader(voter_id, answer)
         self._committed = max(self._committed, answer.last_applied)
         if answer.is_compacted:
@@ -146,9 +154,9 @@ class ObserverMember:
             return True
         before = self.last_applied
         for index, command in answer.entries:
-            assert index > self.last_applied, f"entry {index} was served after {self.last_applied}"
             self._machine.apply(index, command)
             self.last_applied = index
+            self._last_command = index, crc32c(command)
         self.last_applied = max(self.last_applied, answer.next_index - 1)
         if self.last_applied > before:
             self._report_applied()

@@ -40,6 +40,10 @@ class MetadataQuorum(Protocol):
         """The last known leader, or None."""
 
     @property
+    def foreign_leader_id(self) -> int | None:
+        """A leader that this voter does not follow, since its log is of another history (S22); else None."""
+
+    @property
     def term(self) -> int:
         """The Raft term, which never decreases."""
 
@@ -79,6 +83,12 @@ class MetadataQuorum(Protocol):
         """Return when this leader has applied everything that was acknowledged before the call, with that index.
 
         Call it before acting as the controller, and before a linearizable read. Raises NotLeader or OutcomeUnknown.
+        """
+
+    async def skip(self, count: int, *, timeout_s: float) -> None:
+        """Commit `count` empty entries, so that no command gets their indexes; `timeout_s` is for each few thousand.
+
+        Raises NotLeader or OutcomeUnknown.
         """
 
     def status(self) -> QuorumStatus:

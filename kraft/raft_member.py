@@ -65,6 +65,10 @@ class RaftMember:
         return self.core.leader_id
 
     @property
+    def foreign_leader_id(self) -> int | None:
+        return self.core.foreign_leader_id
+
+    @property
     def term(self) -> int:
         return self.core.term
 
@@ -104,6 +108,10 @@ class RaftMember:
 
     def barrier(self, outcome: Callable[[object, QuorumError | None], None]) -> None:
         self.core.barrier(outcome)
+        self.wake()
+
+    def skip(self, count: int, outcome: Callable[[object, QuorumError | None], None]) -> None:
+        self.core.skip(count, outcome)
         self.wake()
 
     def status(self) -> QuorumStatus:

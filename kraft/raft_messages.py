@@ -28,11 +28,12 @@ class RaftMessage(TypedDict):
     ]
     term: Index
     directory: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
-    # append_entries
+    # append_entries; `digest` and `last_log_index`, which older releases lack, are for kraft/histories.py
     commit_index: NotRequired[Index]
     prev_log_index: NotRequired[Index]
     prev_log_term: NotRequired[Index]
     entries: NotRequired[list[Entry]]
+    digest: NotRequired[tuple[Index, Index]]
     # next_node_idx: on success the follower's entries below next_node_idx are durable and equal to the leader's; else
     # `rejected` is the prev_log_index that did not match (0: the leader's term is old), and the logs can agree at most
     # up to the entry before next_node_idx, with terms up to hint_term
@@ -49,7 +50,8 @@ class RaftMessage(TypedDict):
     # request_vote, pre_vote (with the `term` of the election that the sender would start)
     last_log_index: NotRequired[Index]
     last_log_term: NotRequired[Index]
-    # response_pre_vote: `term` is the responder's, `campaign_term` that of the request
+    # response_pre_vote: `term` is the responder's, `campaign_term` that of the request; a refusal may
+    # have the responder's `commit_index` and `last_log_term`
     campaign_term: NotRequired[Index]
     granted: NotRequired[bool]
 

@@ -5,6 +5,7 @@ Invariants
 - A follower commits only entries that match: at most up to the last entry that the leader's message covers.
 - A leader counts an answer only in its own term, and only from the sender's committed directory.
 - A snapshot never replaces a log that already has its last entry.
+- A follower takes nothing from a leader of another history (S22).
 """
 
 import logging
@@ -14,6 +15,7 @@ from uuid import UUID
 
 from kraft.disk import Disk
 from kraft.elections import Elections
+from kraft.histories import ForeignVoters, contradicts, digest_up_to
 from kraft.log_matching import Match, are_contiguous, match_entries
 from kraft.pinned_syncobj import LEADER
 from kraft.raft_messages import RaftMessage
@@ -38,6 +40,7 @@ class Replication(Elections):
         super().__init__(*arguments)
         self.progress: dict[Voter, ReplicationProgress] = {}
         self.newcomers = Newcomers()
+        self.foreign = ForeignVoters()
         self.owes_sync = False
         """Whether a queued acknowledgement needs a sync first."""
         self.replicate_soon = False
@@ -55,13 +58,31 @@ class Replication(Elections):
         if not are_contiguous(prev_index, entries):
             logger.warning("entries dropped: %s sent entries that do not follow %d", voter, prev_index)
             return
-        self.accept_leader(voter, message["term"])
+        if not self._follows(voter, message):
+            return
         result = match_entries(self.journal, self.committed, prev_index, message["prev_log_term"], entries)
         if isinstance(result, Match):
             self._commit(min(message["commit_index"], result.match_index))
             self._acknowledge(voter, result.match_index)
         else:
             self._answer(voter, next_index=result.agreed_at_most + 1, rejected=prev_index, hint_term=result.term)
+
+    def _follows(self, voter: Voter, message: RaftMessage) -> bool:
+        """Accept the sender as the leader, unless it is of another history or the second leader of its term."""
+        if contradicts(message, self.journal, self.committed):
+            if self.foreign.add(voter.id, self.now()):
+                logger.error("leader ignored: the metadata of node %d is of another history", voter.id)
+            if self.leader == voter:
+                self.leader = None
+            return False
+        if message["term"] == self.current_term and self.leader not in (None, voter):
+            # Only a voter whose directory was put back can vote twice. A new term ends both leaderships.
+            logger.error("two leaders in term %d: %s and %s", self.current_term, voter, self.leader)
+            self.adopt_term(self.current_term + 1)
+            self._answer_only_term(voter)
+            return False
+        self.accept_leader(voter, message["term"])
+        return True
 
     def _commit(self, index: int) -> None:
         if index > self.committed:
@@ -93,7 +114,8 @@ class Replication(Elections):
         if message["term"] < self.current_term:
             self._answer_only_term(voter)
             return
-        self.accept_leader(voter, message["term"])
+        if not self._follows(voter, message):
+            return
         index, term = message["snapshot_index"], message["snapshot_term"]
         if index <= self.committed or self.journal.term_at(index) == term:
             self._incoming = None
@@ -136,6 +158,7 @@ class Replication(Elections):
 
     def on_connected(self, voter: Voter) -> None:
         """Probe a voter again: messages on its last connection may be lost."""
+        self.foreign.remove(voter.id)
         if voter in self.progress:
             self.progress[voter].probe()
         self.replicate_soon = True
@@ -238,6 +261,8 @@ class Replication(Elections):
             "prev_log_index": prev_index,
             "prev_log_term": self.journal.term_at(prev_index),
             "entries": entries,
+            "digest": digest_up_to(self.journal, prev_index),
+            "last_log_index": self.journal.last_index,
         }
         if not self.links.send(voter, message):
             return False

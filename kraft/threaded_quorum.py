@@ -27,6 +27,7 @@ from kraft.status import QuorumStatus, RoleChange
 from wire.errors import ErrorCode, RefusedError
 
 MAX_OPEN_PROPOSALS: Final = 16_384
+SKIPPED_AT_ONCE: Final = 2_000
 STOP_TIMEOUT_S: Final = 10.0
 
 _log = structlog.get_logger("kraft.quorum")
@@ -44,6 +45,8 @@ class Member(Protocol):
     @property
     def leader_id(self) -> int | None: ...
     @property
+    def foreign_leader_id(self) -> int | None: ...
+    @property
     def term(self) -> int: ...
     @property
     def last_applied(self) -> int: ...
@@ -53,6 +56,7 @@ class Member(Protocol):
     async def stop(self) -> None: ...
     def propose(self, command: bytes, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
     def barrier(self, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
+    def skip(self, count: int, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
     def status(self) -> QuorumStatus: ...
 
 
@@ -101,6 +105,10 @@ class ThreadedQuorum:
     @property
     def leader_id(self) -> int | None:
         return self._member.leader_id if self._is_open and self._member is not None else None
+
+    @property
+    def foreign_leader_id(self) -> int | None:
+        return self._member.foreign_leader_id if self._is_open and self._member is not None else None
 
     @property
     def term(self) -> int:
@@ -220,7 +228,11 @@ class ThreadedQuorum:
         assert isinstance(index, int)
         return index
 
-    async def _submit(self, method: str, *arguments: bytes, timeout_s: float) -> object:
+    async def skip(self, count: int, *, timeout_s: float) -> None:
+        for done in range(0, count, SKIPPED_AT_ONCE):
+            await self._submit("skip", min(SKIPPED_AT_ONCE, count - done), timeout_s=timeout_s)
+
+    async def _submit(self, method: str, *arguments: bytes | int, timeout_s: float) -> object:
         member = self._member
         if member is None or not self.is_leader:
             raise NotLeader(self.leader_id)
@@ -333,7 +345,7 @@ class ThreadedQuorum:
     # -- on the quorum's thread ---------------------------------------------------------------------------------
 
     def _call_member(
-        self, method: Callable[..., None], arguments: tuple[bytes, ...], future: "asyncio.Future[object]"
+        self, method: Callable[..., None], arguments: tuple[bytes | int, ...], future: "asyncio.Future[object]"
     ) -> None:
         if future.done():
             return

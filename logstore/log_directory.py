@@ -41,6 +41,7 @@ from logstore.partition_log import PartitionLog
 from logstore.producer_expiry import EXPIRATION_MS, ProducerExpiry
 from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.segments.segments import Segments
+from logstore.set_aside import SET_ASIDE, expired_tails, free_path, set_aside_bytes
 from logstore.storage import Storage, parent_directory, replace_file
 from wire.identifiers import uuid_to_text
 
@@ -325,6 +326,29 @@ class LogDirectory:
             self._disk.attempt(partial(self._hide, log))
         return True
 
+    def set_log_aside(self, topic_id: UUID, partition: int, place: str) -> str:
+        """Move a log's folder into `place` (see `set_aside.py`), durably, and return its new path (S21).
+
+        RefusedError(KAFKA_STORAGE_ERROR) if the disk is full or offline; OSError for another failure.
+        """
+        log = self.logs[topic_id, partition]
+        if self._disk.failure is not None:
+            self._disk.refuse_offline()
+        try:
+            path = free_path(self._storage, self.path, place, log.folder.rpartition("/")[2])
+            self._storage.rename(log.folder, path)
+        except OSError as error:
+            self._disk.refuse_or_fail(error, f"no space to set {log.name} aside")
+        del self.logs[log.key]
+        log.close()
+        for folder in (parent_directory(path), self.path):
+            self._disk.attempt(partial(self._storage.fsync_directory, folder))
+        return path
+
+    def set_aside_bytes(self) -> int:
+        """The size of what is set aside for good; reads the size of each of its files. Raises OSError."""
+        return set_aside_bytes(self._storage, f"{self.path}/{SET_ASIDE}")
+
     def _hide(self, log: PartitionLog) -> None:
         topic_id, partition = log.key
         self._deletions += 1
@@ -338,6 +362,26 @@ class LogDirectory:
     def _remove_later(self, folder: str) -> None:
         self._flusher.submit(partial(remove_folder, self._storage, folder))
 
+    # ---- the proof (S22)
+
+    def open_proof(self) -> bytes | None:
+        """What `store_proof` stored last; None if the directory has no proof. Call it once; raises OSError."""
+        return self._disk.proof.open()
+
+    def store_proof(self, content: bytes, *, syncs: bool) -> None:
+        """Replace the proof. It is durable at once if `syncs`, else before any record that is synced from now on.
+
+        RefusedError(KAFKA_STORAGE_ERROR) if the disk is full or offline; OSError for another failure.
+        """
+        if self._disk.failure is not None:
+            self._disk.refuse_offline()
+        try:
+            self._disk.proof.write(content)
+        except OSError as error:
+            self._disk.refuse_or_fail(error, f"no space to write {self._disk.proof.path}")
+        if syncs:
+            self._disk.attempt(self._disk.proof.sync)
+
     # ---- durability
 
     def tick(self, now_ms: int) -> None:
@@ -346,10 +390,15 @@ class LogDirectory:
         self.producer_expiry.tick(now_ms)
 
     def run_retention(self, now_ms: int) -> int:
-        """Apply retention to every log; returns the bytes freed. Call it every few minutes, with the wall clock.
+        """Apply retention to every log and to the cut tails; returns the bytes that the logs freed. Call it every few
+        minutes, with the wall clock.
 
         Does not raise OSError: the directory goes offline.
         """
+        if not self.is_offline:
+            with contextlib.suppress(OSError):  # the next call tries again
+                if folders := expired_tails(self._storage, self.path, now_ms):
+                    self._flusher.submit(partial(_remove_folders, self._storage, folders))
         return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
 
     def checkpoint(self) -> None:
@@ -370,24 +419,27 @@ class LogDirectory:
 
     # ---- the end
 
-    def close(self) -> None:
+    def close(self, *, is_clean: bool = True) -> None:
         """Sync everything, write checkpoints and the clean-shutdown marker, release the lock; blocks on the disk.
 
+        `is_clean` False leaves the marker out: the next start must still report an earlier crash.
         After a failure it writes nothing, and the next start recovers.
         """
         self._flusher.drain()
         try:
             if not self.is_offline:
-                self._disk.attempt(self._close_cleanly)
+                self._disk.attempt(partial(self._close_cleanly, writes_marker=is_clean))
         finally:
             for log in self.logs.values():
                 log.close()
             self._disk.open_files.close_all()
+            self._disk.proof.close()
             if self._lock_handle >= 0:
                 self._storage.close(self._lock_handle)
                 self._lock_handle = -1
 
-    def _close_cleanly(self) -> None:
+    def _close_cleanly(self, *, writes_marker: bool) -> None:
+        self._disk.proof.sync()
         for log in self.logs.values():
             sync = log.begin_sync()
             if sync is not None:
@@ -398,7 +450,13 @@ class LogDirectory:
             log.flush_indexes()
             log.producers.take_snapshot_if_new(log.segments, log.log_end_offset, batches_min=SNAPSHOT_BATCHES_AT_CLOSE)
         self._checkpoints.write_now()
-        replace_file(self._storage, f"{self.path}/{CLEAN_SHUTDOWN_FILE}", b"")
+        if writes_marker:
+            replace_file(self._storage, f"{self.path}/{CLEAN_SHUTDOWN_FILE}", b"")
+
+
+def _remove_folders(storage: Storage, folders: Sequence[str]) -> None:
+    for folder in folders:
+        remove_folder(storage, folder)
 
 
 def remove_folder(storage: Storage, folder: str) -> None:

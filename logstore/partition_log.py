@@ -271,13 +271,17 @@ class PartitionLog(LogState):
 
     # ---- cutting at either end
 
-    def truncate_to(self, offset: int) -> None:
-        """Remove everything from `offset` on, durably, including the whole batch that holds it (S5)."""
-        truncate_to(self, offset)
+    def truncate_to(self, offset: int, *, place: str | None = None) -> None:
+        """Remove everything from `offset` on, durably, including the whole batch that holds it (S5).
 
-    def truncate_fully_and_start_at(self, offset: int) -> None:
-        """Remove all records, durably; the next offset is `offset`."""
-        truncate_fully_and_start_at(self, offset)
+        The records are kept in `place` (see `set_aside.py`); without one they are deleted. Raises KAFKA_STORAGE_ERROR
+        if they do not fit, and the log is unchanged then.
+        """
+        truncate_to(self, offset, place)
+
+    def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> None:
+        """Remove all records, durably; the next offset is `offset`. `place` is as for `truncate_to`."""
+        truncate_fully_and_start_at(self, offset, place)
 
     def delete_records_before(self, offset: int) -> None:
         """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark."""

@@ -15,6 +15,7 @@ from msgspec import Meta, Struct, structs
 from metadata import bounds
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.integers import MAX_INT64
+from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -39,6 +40,13 @@ class RegistrationAnswer(Struct, frozen=True, kw_only=True, tag="registered"):
 
     index: bounds.LogIndexField
     broker_epoch: bounds.EpochField
+
+
+class DirectoriesJudged(Struct, frozen=True, kw_only=True, tag="directories_judged"):
+    """The broker is not registered yet: it must store these verdicts, one for each of its proofs, and ask again."""
+
+    index: bounds.LogIndexField
+    verdicts: Annotated[tuple[Verdict, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
 
 
 class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
@@ -126,6 +134,7 @@ AdminAnswer: TypeAlias = (
     Done
     | TopicCreated
     | RegistrationAnswer
+    | DirectoriesJudged
     | HeartbeatAnswer
     | PartitionsChanged
     | ProducerIdsAllocated

@@ -7,11 +7,13 @@ Invariants: the given image does not change; the new one has `applied_index == i
 """
 
 from collections.abc import Callable
+from hashlib import sha256
 from typing import Any, Final
+from uuid import UUID
 
 from msgspec import structs
 
-from metadata import access_entries, bounds, broker_entries, partition_entries, topic_entries
+from metadata import access_entries, bounds, broker_entries, history_entries, partition_entries, topic_entries
 from metadata.access.access_state import AccessControl
 from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
 from metadata.apply_result import ApplyResult
@@ -24,6 +26,7 @@ from metadata.commands import (
     AlterTopicConfigs,
     AlterUser,
     BeginControlledShutdown,
+    BeginTimeline,
     ChangePartitions,
     Command,
     CreatePartitions,
@@ -31,6 +34,7 @@ from metadata.commands import (
     DeleteTopic,
     FenceBroker,
     Proposal,
+    Recover,
     RegisterBroker,
     SetAccessControl,
     SetMetadataVersion,
@@ -40,7 +44,7 @@ from metadata.commands import (
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import ACCESS_METADATA_VERSION, CommandId, Image
+from metadata.image import ACCESS_METADATA_VERSION, OPERATIONS_METADATA_VERSION, CommandId, Image
 from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
 
@@ -116,6 +120,9 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     after = structs.replace(image, cluster_metadata_version=command.version, access=access)
     if after.has_transactions and not image.has_transactions:
         after = structs.replace(after, transaction_version=INITIAL_TRANSACTION_VERSION)
+    if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
+        random_bytes = command.secret if isinstance(command.secret, bytes) else b""
+        after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
     delta = Delta(
         metadata_version_changed=True,
         access_changed=access is not image.access,
@@ -164,4 +171,6 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     AlterClientQuotas: access_entries.alter_client_quotas,
     SetAccessControl: access_entries.set_access_control,
     SetTransactionVersion: _set_transaction_version,
+    BeginTimeline: history_entries.begin_timeline,
+    Recover: history_entries.recover,
 }

@@ -73,6 +73,17 @@ class FullDisk(Struct, frozen=True, kw_only=True):
 FullDisks = Annotated[tuple[FullDisk, ...], Meta(max_length=NAMED_MAX)]
 
 
+class SetAsideRecords(Struct, frozen=True, kw_only=True):
+    """The folder of a log directory with records that are set aside for good (S21)."""
+
+    broker_id: bounds.BrokerIdField
+    path: bounds.MessageField
+    size_bytes: bounds.BytesField
+
+
+SetAside = Annotated[tuple[SetAsideRecords, ...], Meta(max_length=NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -87,6 +98,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     hanging_transactions: HangingByCause = ()
     full_disks: FullDisks | UnsetType = UNSET
     """Left out if there are none, and before metadata version 4."""
+    set_aside: SetAside = ()
 
 
 NO_REPORT: Final = BrokerReport()
@@ -105,6 +117,9 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     """Brokers whose log directories are all offline."""
     hanging_transactions: HangingByCause = ()
     full_disks: FullDisks | UnsetType = UNSET
+    set_aside: SetAside = ()
+    ahead: Brokers = ()
+    """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -151,6 +166,7 @@ def troubles_of(
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
+        set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
         full_disks=tuple(disk for by in sorted(reports) for disk in full_disks_of(reports[by]))[:NAMED_MAX] or UNSET,
     )

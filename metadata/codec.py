@@ -16,7 +16,7 @@ from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, StoredAccess
 from metadata.answers import AdminAnswer, AnswerWindow
 from metadata.commands import Proposal
-from metadata.image import Broker, Configs, Image, Topic
+from metadata.image import Broker, Configs, Image, Timelines, Topic
 from metadata.requests import Envelope
 from wire.errors import ErrorCode, RefusedError
 
@@ -49,6 +49,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Left out before metadata version 2, since older nodes refuse a snapshot with unknown fields."""
     transaction_version: bounds.VersionField | UnsetType = UNSET
     """Left out before metadata version 3."""
+    timelines: Timelines | UnsetType = UNSET
+    """Left out before metadata version 4."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -130,6 +132,7 @@ def encode_snapshot(image: Image) -> bytes:
             broker_configs=dict(image.broker_configs),
             access=StoredAccess.of(image.access) if image.access.secret else UNSET,
             transaction_version=image.transaction_version if image.has_transactions else UNSET,
+            timelines=image.timelines or UNSET,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -161,6 +164,7 @@ def decode_snapshot(data: bytes) -> Image:
         broker_configs=parts.broker_configs,
         access=parts.access.state() if isinstance(parts.access, StoredAccess) else NO_ACCESS_STATE,
         transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
+        timelines=() if parts.timelines is UNSET else parts.timelines,
     )
 
 

@@ -254,6 +254,35 @@ class SetTransactionVersion(_Command, frozen=True, kw_only=True):
     version: bounds.VersionField
 
 
+class BeginTimeline(_Command, frozen=True, kw_only=True):
+    """The first command of each controller (see `image.Timeline`)."""
+
+    timeline_id: UUID
+
+
+class RecoveredTopic(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """The replicas and the eligible leader replicas of each partition of a topic."""
+
+    topic_id: UUID
+    partitions: Annotated[tuple[tuple[BrokerIds, BrokerIds], ...], Meta(max_length=bounds.MAX_PARTITIONS_PER_TOPIC)]
+
+
+class Recover(_Command, frozen=True, kw_only=True):
+    """One part of `kraft quorum recover` (see `recovery_plan.py`).
+
+    It ends the registration of every broker, and only after the one that `is_last` may they register again. `brokers`
+    are added or updated. The partitions of `topics` lose their leaders, and their epochs rise by `epoch_step`.
+
+    Every metadata version allows it: it is proposed only if all running nodes know it, and a snapshot replaces it.
+    """
+
+    brokers: Annotated[tuple[RegisterBroker, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)] = ()
+    topics: Annotated[tuple[RecoveredTopic, ...], Meta(max_length=bounds.MAX_PARTITIONS_PER_TOPIC)] = ()
+    epoch_step: bounds.CountField = 0
+    next_producer_id: bounds.ProducerIdField = 0
+    is_last: bool = False
+
+
 Command: TypeAlias = (
     RegisterBroker
     | UnregisterBroker
@@ -274,6 +303,8 @@ Command: TypeAlias = (
     | AlterClientQuotas
     | SetAccessControl
     | SetTransactionVersion
+    | BeginTimeline
+    | Recover
 )
 
 COMMAND_VERSIONS: Final[Mapping[type[Struct], int]] = {
@@ -296,6 +327,8 @@ COMMAND_VERSIONS: Final[Mapping[type[Struct], int]] = {
     AlterClientQuotas: 2,
     SetAccessControl: 2,
     SetTransactionVersion: 3,
+    BeginTimeline: 4,
+    Recover: 1,
 }
 """The lowest cluster_metadata_version that allows a command: with a lower one some node might not know it."""
 

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import structs
 
-from metadata.answers import AdminAnswer, HeartbeatAnswer, RegistrationAnswer
+from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, RegistrationAnswer
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.broker_entries import unfenced_broker
 from metadata.broker_reports import BrokerReport, ClusterTroubles, full_disks_of, troubles_of
@@ -28,11 +28,14 @@ from metadata.commands import (
 )
 from metadata.decision_context import DecisionContext, TopicPolicy
 from metadata.decisions import DecidedRequest, decide
+from metadata.directory_proofs import judge
 from metadata.elections import Election, SettledTopics, elect
+from metadata.hold import Hold
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image, Topic
 from metadata.leader_balance import preferred_elections
 from metadata.relief import Relief
 from metadata.requests import Heartbeat, RegistrationRequest
+from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
 from wire.errors import ErrorCode, RefusedError
 
@@ -82,6 +85,7 @@ class Controller:
         self._balanced_ms = 0
         self._relief = Relief()
         self._upgraded_ms: int | None = None
+        self.hold = Hold(settings.session_timeout_ms)
 
     def activate(self, image: Image, now_ms: int, silent_since_ms: Mapping[int, int] | None = None) -> None:
         """Start without sessions, after this node became the quorum's leader and passed its `barrier`.
@@ -91,13 +95,16 @@ class Controller:
         """
         assert image.applied_index >= 0
         self._sessions.clear()
+        self.hold.clear()
         self._relief = Relief()
         self._silent_since_ms = dict(silent_since_ms or {})
         self._proposed_ms.clear()
         self._elected_for = self._upgraded_ms = None
         self._activated_ms = self._balanced_ms = now_ms
 
-    def register(self, image: Image, request: RegistrationRequest, *, now_ms: int) -> Proposal | RegistrationAnswer:
+    def register(
+        self, image: Image, request: RegistrationRequest, *, now_ms: int
+    ) -> Proposal | RegistrationAnswer | DirectoriesJudged:
         """The proposal for a starting broker, or the answer if this incarnation is registered already.
 
         Raises RefusedError(INCONSISTENT_CLUSTER_ID), or DUPLICATE_BROKER_REGISTRATION while another incarnation with
@@ -106,6 +113,8 @@ class Controller:
 
         An unknown broker with partitions is refused too: this cluster is a new one without their metadata, and the
         broker would delete them as those of unknown topics.
+
+        The broker's directories are judged by their proofs (S22). If `would_hold`, `image` must be the latest one.
         """
         if request.cluster_id != image.cluster_id:
             raise RefusedError(
@@ -114,7 +123,8 @@ class Controller:
                 f"({image.cluster_id!r}): use another data directory",
             )
         existing = image.brokers.get(request.broker_id)
-        if existing is not None and existing.incarnation_id == request.incarnation_id:
+        is_repeated = existing is not None and existing.incarnation_id == request.incarnation_id
+        if existing is not None and is_repeated and not request.has_foreign_journal:
             return RegistrationAnswer(index=image.applied_index, broker_epoch=existing.epoch)
         if existing is not None and self._is_in_use(existing, now_ms) and not _is_restart(existing, request):
             raise RefusedError(
@@ -122,13 +132,38 @@ class Controller:
                 f"node.id {request.broker_id} is in use by a running broker at {existing.peer.host}:"
                 f"{existing.peer.port}: give this node another node.id, or stop the other one",
             )
+        if (judged := self._judge(image, request, now_ms)) is not None:
+            return judged
         if existing is None and request.has_partitions:
             raise RefusedError(
                 ErrorCode.INCONSISTENT_CLUSTER_ID,
                 f"broker {request.broker_id} has partitions, but this cluster does not know it: restore the voters' "
                 "metadata directories from a backup, or move the folders in the broker's log.dirs away",
             )
-        return Proposal(command=_registration(request, -1 if existing is None else existing.epoch))
+        return Proposal(command=registration_of(image, request))
+
+    def would_hold(self, image: Image, request: RegistrationRequest, *, now_ms: int) -> bool:
+        """Whether this broker would begin to hold the cluster, since its directories are ahead of `image`."""
+        return request.broker_id not in self.hold.broker_ids(now_ms) and Verdict.AHEAD in _verdicts(image, request)
+
+    def _judge(self, image: Image, request: RegistrationRequest, now_ms: int) -> DirectoriesJudged | None:
+        """The verdicts if the broker has not stored them yet; raises RefusedError(INCONSISTENT_CLUSTER_ID)."""
+        verdicts = _verdicts(image, request)
+        if Verdict.AHEAD in verdicts:
+            self.hold.add(request.broker_id, now_ms)
+        else:
+            self.hold.remove(request.broker_id)
+        self.hold.check(now_ms)
+        if request.has_foreign_journal and Verdict.RECOVERED not in verdicts:
+            raise RefusedError(
+                ErrorCode.INCONSISTENT_CLUSTER_ID,
+                f"the metadata of node {request.broker_id} is of another history than that of the other voters: stop "
+                "it, move its metadata directory away, and start it with --format",
+            )
+        is_news = any(verdict > proof.verdict for verdict, proof in zip(verdicts, request.proofs, strict=False))
+        if is_news or request.has_foreign_journal:
+            return DirectoriesJudged(index=image.applied_index, verdicts=verdicts)
+        return None
 
     def on_heartbeat(self, image: Image, heartbeat: Heartbeat, *, now_ms: int) -> HeartbeatAnswer:
         """Renew the broker's session; the next `tick` acts on it.
@@ -176,12 +211,13 @@ class Controller:
         """The problems of brokers that the image does not show; `controller_id` is this node."""
         alive = {b.broker_id for b in image.brokers.values() if self._is_alive(b, now_ms)}
         sessions = {broker_id: self._sessions[broker_id] for broker_id in alive}
-        return troubles_of(
+        troubles = troubles_of(
             {broker_id: one.report for broker_id, one in sessions.items() if one.report is not None},
             controller_id=controller_id,
             silent=[b.broker_id for b in image.brokers.values() if b.fenced and b.broker_id not in alive],
             without_disk=[broker_id for broker_id, session in sessions.items() if session.wants_fence],
         )
+        return structs.replace(troubles, ahead=self.hold.broker_ids(now_ms))
 
     def decide(
         self, image: Image, request: DecidedRequest, *, command_id: CommandId | None, new_id: UUID, now_ms: int
@@ -193,6 +229,7 @@ class Controller:
         first = None if command_id is None else image.first_answer(command_id)
         if first is not None:
             return first
+        self.hold.check(now_ms)
         context = DecisionContext(
             image=image,
             usable_brokers=self.usable_brokers(image, now_ms),
@@ -222,6 +259,8 @@ class Controller:
         """
         if image.topics or not image.cluster_metadata_version < LATEST_METADATA_VERSION <= supported_version(image):
             return None
+        if self.hold.broker_ids(now_ms):
+            return None
         if self._upgraded_ms is not None and now_ms - self._upgraded_ms < self._settings.proposal_retry_ms:
             return None
         self._upgraded_ms = now_ms
@@ -234,6 +273,8 @@ class Controller:
         Fences silent and stopping brokers, unfences those that returned, elects leaders and completes reassignments. If
         none of that is due, elects preferred leaders at intervals. Cheap if nothing changed.
         """
+        if self.hold.broker_ids(now_ms):
+            return self._tick_while_held(image, now_ms)
         commands: list[Command] = list(self._fence_and_shutdown_commands(image, now_ms))
         election = self._elect_with(image, _brokers_after(image.brokers, commands)) if commands else self._elect(image)
         returning = [b for b in image.brokers.values() if b.fenced and self._may_return(b, election, now_ms)]
@@ -244,6 +285,12 @@ class Controller:
         if not commands:
             self._proposed_ms.clear()
             commands += self._balance(image, now_ms)
+        return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
+
+    def _tick_while_held(self, image: Image, now_ms: int) -> list[Proposal]:
+        """Fence the brokers that run, and change nothing else: the older metadata stays as the operator put it."""
+        running = [broker for broker in image.brokers.values() if not broker.fenced and self._is_alive(broker, now_ms)]
+        commands = [FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch) for broker in running]
         return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
 
     def _balance(self, image: Image, now_ms: int) -> Iterator[ChangePartitions]:
@@ -329,10 +376,19 @@ class Controller:
         return session is not None and now_ms - session.heartbeat_ms <= self._settings.session_timeout_ms
 
 
-def _registration(request: RegistrationRequest, expected_broker_epoch: int) -> RegisterBroker:
+def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict, ...]:
+    if (broker := image.brokers.get(request.broker_id)) is None:
+        return ()
+    proofs = zip(request.directory_ids, request.proofs, strict=False)
+    return tuple(judge(image, broker, directory_id, proof) for directory_id, proof in proofs)
+
+
+def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroker:
+    """The command for a broker's request."""
+    existing = image.brokers.get(request.broker_id)
     return RegisterBroker(
         broker_id=request.broker_id,
-        expected_broker_epoch=expected_broker_epoch,
+        expected_broker_epoch=-1 if existing is None else existing.epoch,
         incarnation_id=request.incarnation_id,
         directory_ids=request.directory_ids,
         http=request.http,

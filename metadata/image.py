@@ -25,6 +25,7 @@ OPERATIONS_METADATA_VERSION = 4
 """From this version on nodes report more about their disks, and prove to which history their files belong."""
 LATEST_METADATA_VERSION = 4
 LATEST_TRANSACTION_VERSION = 2
+TIMELINES_MAX = 1_000
 
 BrokerIds = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 DirectoryIds = Annotated[tuple[UUID, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
@@ -142,6 +143,19 @@ class CommandId(Struct, frozen=True, kw_only=True, array_like=True, forbid_unkno
     sequence: bounds.SequenceField
 
 
+class Timeline(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """The commands of one controller, which follow the command at `after_index`.
+
+    Its id is random, so metadata that goes on from a backup never gets the timelines that it has lost (S22).
+    """
+
+    timeline_id: UUID
+    after_index: bounds.LogIndexField
+
+
+Timelines = Annotated[tuple[Timeline, ...], Meta(max_length=TIMELINES_MAX)]
+
+
 class Image(Struct, frozen=True, kw_only=True):
     """The cluster after the log entry `applied_index`."""
 
@@ -167,6 +181,8 @@ class Image(Struct, frozen=True, kw_only=True):
     transaction_version: int = 0
     """The level of Kafka's feature `transaction.version`; 0 before metadata version 3. At level 2 clients get a new
     epoch with every transaction and do not announce its partitions (KIP-890)."""
+    timelines: Timelines = ()
+    """The last timelines, oldest first; none before metadata version 4."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -188,6 +204,7 @@ class Image(Struct, frozen=True, kw_only=True):
         broker_configs: Mapping[int, Configs] | None = None,
         access: AccessState = NO_ACCESS_STATE,
         transaction_version: int = 0,
+        timelines: Timelines = (),
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -205,6 +222,7 @@ class Image(Struct, frozen=True, kw_only=True):
             broker_configs=broker_configs or {},
             access=access,
             transaction_version=transaction_version,
+            timelines=timelines,
         )
 
     @property

@@ -16,6 +16,7 @@ from metadata.access.acls import Acl
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.credentials import CredentialChanges, UserField
 from metadata.broker_reports import BrokerReport
+from metadata.directory_proofs import DirectoryProof
 from metadata.image import LATEST_METADATA_VERSION, CommandId, DirectoryIds, Endpoint, Listeners
 
 RequestedReplicas = Annotated[tuple[bounds.SignedInt32Field, ...], Meta(max_length=bounds.MAX_REPLICAS)]
@@ -111,6 +112,8 @@ class RegistrationRequest(_Request, frozen=True, kw_only=True):
     """Register a broker that has started and recovered its log directories.
 
     `clean_shutdown`: every log directory has the marker of a clean shutdown. `has_partitions`: there are logs in them.
+    `proofs`: one for each directory; older releases send none and skip them. `has_foreign_journal`: this voter's own
+    metadata is of another history than the controller's.
     """
 
     broker_id: bounds.BrokerIdField
@@ -125,6 +128,8 @@ class RegistrationRequest(_Request, frozen=True, kw_only=True):
     clean_shutdown: bool = False
     metadata_version_max: bounds.VersionField = LATEST_METADATA_VERSION
     has_partitions: bool = False
+    proofs: Annotated[tuple[DirectoryProof, ...], Meta(max_length=bounds.MAX_DIRECTORIES)] = ()
+    has_foreign_journal: bool = False
 
 
 class Heartbeat(_Request, frozen=True, kw_only=True):

@@ -20,10 +20,11 @@ from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, PartitionsChanged, Refused
-from metadata.commands import ChangePartitions, Proposal
+from metadata.commands import BeginTimeline, ChangePartitions, Proposal
 from metadata.controller import Controller
 from metadata.delta import Delta
 from metadata.image import Image
+from metadata.recovery_plan import RecoveryPlan
 from metadata.requests import (
     AdminRequest,
     AllocateProducerIdsRequest,
@@ -73,6 +74,7 @@ class ActiveController:
         self._counts = counts
         self._log = logger()
         self._active_term: int | None = None
+        self._is_recovering = False
         self._leader_id: int | None = None
         self._ended_leader: tuple[int, int] | None = None  # the previous leader, and its last contact in monotonic ms
         self._soon = asyncio.Event()
@@ -89,7 +91,7 @@ class ActiveController:
         while True:
             if self._quorum.is_leader and not self.is_active:
                 await self._become_active()
-            if self.is_active:
+            if self.is_active and not self._is_recovering:
                 self._tick()
             await self._wait()
 
@@ -100,9 +102,11 @@ class ActiveController:
 
     async def handle(self, envelope: Envelope, timeout_s: float) -> AdminAnswer:
         """Answer a request; raises OutcomeUnknown if its command may or may not be committed."""
-        if not self.is_active:
-            return self._not_controller()
         try:
+            if self.is_active and isinstance(envelope.request, RegistrationRequest):
+                await self._catch_up_for(envelope.request, timeout_s)
+            if not self.is_active or self._is_recovering:
+                return self._not_controller()
             decision = self._decide(envelope)
             if isinstance(decision, Proposal):
                 return await self._propose(decision, timeout_s=timeout_s)
@@ -111,6 +115,34 @@ class ActiveController:
         except NotLeader:
             return self._not_controller()
         return decision
+
+    async def _catch_up_for(self, request: RegistrationRequest, timeout_s: float) -> None:
+        """Before a broker counts as ahead, make sure that the image is the latest: this leader may be deposed (S22)."""
+        if self._controller.would_hold(self._image(), request, now_ms=int(self._clock.monotonic_ms())):
+            await self._quorum.barrier(timeout_s=timeout_s)
+
+    def check_held(self) -> None:
+        """Raise RefusedError unless this is the controller of a cluster that waits for a recovery."""
+        if not self.is_active or self._is_recovering:
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: the controller is busy; try again")
+        if not self._controller.hold.broker_ids(int(self._clock.monotonic_ms())):
+            raise RefusedError(
+                ErrorCode.ELECTION_NOT_NEEDED,
+                "there is nothing to recover: the metadata quorum has a leader, and no running node has newer "
+                "log directories than its metadata",
+            )
+
+    async def recover(self, plan: RecoveryPlan) -> None:
+        """Commit the plan and end the hold; no broker registers meanwhile. Raises as `MetadataQuorum.propose`."""
+        self.check_held()
+        self._is_recovering = True
+        try:
+            for command in plan.commands:
+                await self._propose(Proposal(command=command), timeout_s=PROPOSAL_TIMEOUT_S)
+            await self._quorum.skip(plan.skipped_entries, timeout_s=PROPOSAL_TIMEOUT_S)
+            self._controller.hold.clear()
+        finally:
+            self._is_recovering = False
 
     async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
         """Answer a request of another node, which may run an older release."""
@@ -149,7 +181,10 @@ class ActiveController:
         term = self._quorum.term
         try:
             await self._quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
-        except (NotLeader, OutcomeUnknown):
+            if self._image().timelines:  # S22: before any other command of this term
+                begin = Proposal(command=BeginTimeline(timeline_id=self._new_id()))
+                await self._propose(begin, timeout_s=PROPOSAL_TIMEOUT_S)
+        except (NotLeader, OutcomeUnknown, RefusedError):
             return
         if self._quorum.term != term:
             return

@@ -17,7 +17,7 @@ from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, OutcomeUnknownAnswer, PartitionsChanged, Refused
 from metadata.image import CommandId, Image
-from metadata.requests import AdminRequest, Envelope
+from metadata.requests import AdminRequest, Envelope, RegistrationRequest
 from metadata.versions import check_controller
 from wire.errors import ErrorCode, RefusedError
 
@@ -81,6 +81,11 @@ class ControllerLink:
     async def _attempt(self, envelope: Envelope, timeout_s: float) -> AdminAnswer | None:
         """Send the request once; None if no leader is known."""
         leader_id = self._quorum.leader_id
+        if isinstance(envelope.request, RegistrationRequest):
+            foreign_leader_id = self._quorum.foreign_leader_id
+            if envelope.request.has_foreign_journal != (foreign_leader_id is not None):
+                raise RefusedError(ErrorCode.NOT_CONTROLLER, "the leader of the metadata quorum has changed")
+            leader_id = foreign_leader_id if leader_id is None else leader_id
         if leader_id is None:
             return None
         if leader_id == self._broker_id:

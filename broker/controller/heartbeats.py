@@ -12,22 +12,24 @@ from uuid import UUID
 
 from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
+from broker.controller.registration import Registration
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
-from metadata.answers import HeartbeatAnswer, PartitionsChanged, RegistrationAnswer
+from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
 from metadata.image import Image
-from metadata.requests import Heartbeat, LostReplicasRequest, RegistrationRequest
+from metadata.requests import Heartbeat, LostReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
 REGISTRATION_TIMEOUT_S: Final = 5.0
 RETRY_S: Final = 0.05
 LOST_REPLICAS_PER_REQUEST: Final = 1_000
 UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
+WORTH_NO_LOG: Final = frozenset({ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER})
 
 Loss = Literal["DAMAGED", "MISSING"]
 Replicas = Iterable[tuple[UUID, int]]
@@ -40,7 +42,7 @@ class Heartbeats:
         self,
         link: ControllerLink,
         quorum: MetadataQuorum,
-        registration: RegistrationRequest,
+        registration: Registration,
         *,
         session: ControllerSession,
         report: Callable[[], BrokerReport],
@@ -76,6 +78,7 @@ class Heartbeats:
         self._unreported: list[tuple[Loss, tuple[UUID, int]]] = []
         self._wants_shutdown = self._delays_fence = False
         self._is_silent = False
+        self._logged_refusal = ""
         self._log = logger()
         self.broker_epoch: int | None = None
         self.may_shut_down = asyncio.Event()
@@ -89,6 +92,8 @@ class Heartbeats:
             try:
                 if self.broker_epoch is None:
                     await self._register()
+                elif self._quorum.foreign_leader_id is not None:
+                    await self._registration.register()  # S22: a controller of another history refuses this
                 await self._send_heartbeat()
             except RefusedError as refused:
                 self._on_refusal(refused)
@@ -131,11 +136,10 @@ class Heartbeats:
             self._soon.set()
 
     async def _register(self) -> None:
-        answer = await self._link.ask(self._registration, timeout_s=REGISTRATION_TIMEOUT_S)
-        assert isinstance(answer, RegistrationAnswer), answer
-        await self._quorum.wait_applied(answer.index, timeout_s=REGISTRATION_TIMEOUT_S)
-        mine = self._image().brokers.get(self._registration.broker_id)
-        if mine is not None and (mine.lost_directory_ids or mine.lost_everything):
+        mine, proofs = await self._registration.register(), self._registration.proofs
+        if proofs.has_stale:
+            self._unreported += [("MISSING", replica) for replica in (*proofs.stale_logs(), *self._missing_replicas())]
+        if mine.lost_directory_ids or mine.lost_everything:
             missing = list(self._missing_replicas())
             self._log.error(
                 "log directory missing since the last start, replicas lost",
@@ -144,10 +148,11 @@ class Heartbeats:
             )
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
-        await self._report_losses(answer.broker_epoch)
-        self.broker_epoch = answer.broker_epoch
-        self._log.info("registered", broker_epoch=answer.broker_epoch)
-        self._on_registered(answer.broker_epoch)
+        await self._report_losses(mine.epoch)
+        proofs.on_registered(mine.epoch, self._image())
+        self.broker_epoch = mine.epoch
+        self._log.info("registered", broker_epoch=mine.epoch)
+        self._on_registered(mine.epoch)
 
     async def _report_losses(self, broker_epoch: int) -> None:
         while self._unreported:
@@ -199,7 +204,8 @@ class Heartbeats:
         if refused.code in UNKNOWN_HERE:
             self._log.warning("broker epoch unknown to the controller: registering again", reason=str(refused))
             self.broker_epoch = None
-        elif refused.code is not ErrorCode.BROKER_NOT_AVAILABLE:
+        elif refused.code not in WORTH_NO_LOG and refused.message != self._logged_refusal:
+            self._logged_refusal = refused.message
             self._log.warning("registration or heartbeat refused", code=refused.code.name, reason=str(refused))
 
     async def _wait(self) -> None:

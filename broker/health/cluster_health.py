@@ -14,6 +14,7 @@ from broker.health.trouble_reasons import (
     known_full_disks,
     quorum_reasons,
     running_brokers,
+    set_aside_notices,
     trouble_reasons,
 )
 from metadata import topic_configs
@@ -48,6 +49,8 @@ class Health:
     """(topic name, partition, broker id) of replicas on fenced brokers."""
     on_one_machine: list[NamedPartition]
     """All their replicas are on the same machine, although brokers on others are in service."""
+    notices: list[str] = field(default_factory=list)
+    """What an operator should know, although nothing is wrong now."""
 
 
 def health_of(
@@ -76,6 +79,8 @@ def health_of(
         *found.reasons(),
         *disk_reasons,
     ]
+    if view.standstill is not None:
+        reasons = [view.standstill, *disk_reasons]  # all else follows from it, and its advice would mislead
     return Health(
         not reasons,
         reasons,
@@ -87,6 +92,7 @@ def health_of(
         found.reassigning,
         found.offline_replicas,
         found.on_one_machine,
+        set_aside_notices(troubles, view),
     )
 
 

@@ -14,7 +14,8 @@ from broker.controller.controller_session import ControllerSession
 from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
-from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, FullDisk, HangingTransactions
+from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, FullDisk, HangingTransactions, SetAsideRecords
+from metadata.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 LASTING_MS: Final = 2_000
@@ -34,6 +35,8 @@ class Condition:
         clock: Clock,
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
+        set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
+        refusal: Callable[[], str | None] = lambda: None,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
@@ -45,6 +48,8 @@ class Condition:
         self._clock = clock
         self._hanging_transactions = hanging_transactions
         self._full_disks = full_disks
+        self._set_aside = set_aside
+        self._refusal = refusal
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
@@ -62,6 +67,7 @@ class Condition:
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
             full_disks=full_disks if reports_disks else UNSET,
+            set_aside=self._set_aside(),
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
@@ -78,7 +84,15 @@ class Condition:
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,
             full_disks=self._full_disks(),
+            set_aside=self._set_aside(),
+            standstill=self.standstill(),
         )
+
+    def standstill(self) -> str | None:
+        """Why this node serves nothing until an operator acts (S22), or None."""
+        if self._troubles.ahead and self._session.is_live(self._clock.monotonic_ms()):
+            return hold_reason(self._troubles.ahead)
+        return self._refusal()
 
     def _peers(self, *, linked: bool) -> tuple[int, ...]:
         """Peers that have been connected, or not, for at least `LASTING_MS`. Called with every heartbeat, so that

@@ -6,7 +6,7 @@ A node that other nodes reach is never to be started: it is disconnected, hangs 
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
-from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, FullDisk, HangingCause, full_disks_of
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, FullDisk, HangingCause, SetAsideRecords, full_disks_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,6 +22,10 @@ class NodeView:
     """The controller's last summary; outdated without a session."""
     full_disks: Collection[FullDisk] = ()
     """The node's own, which it knows without a controller."""
+    set_aside: Collection[SetAsideRecords] = ()
+    """The node's own too."""
+    standstill: str | None = None
+    """Why the node serves nothing until an operator acts."""
 
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
@@ -47,6 +51,16 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
         advice = hanging_advice(first.cause, f"{first.topic}-{first.partition}", first.producer_id)
         needs_list = first.count > 1 or first.cause == HangingCause.UNFINISHED
         yield f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}"
+
+
+def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
+    """One notice for each log directory with records that are set aside (S21)."""
+    others = (one for one in troubles.set_aside if one.broker_id != view.node_id)
+    return [
+        f"node {one.broker_id} has set aside {_size(one.size_bytes)} of records in {one.path}: `kraft log dirs` lists "
+        "them; delete that folder when you no longer need them"
+        for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
+    ]
 
 
 def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk]:

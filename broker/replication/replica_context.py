@@ -66,6 +66,8 @@ class ReplicaContext:
     """Whether this broker's image is recent enough to know all its leaderships (`ControllerSession.is_up_to_date`)."""
     has_live_session: Callable[[], bool]
     """Whether the controller can't have fenced this broker (`ControllerSession.is_live`)."""
+    on_set_aside: Callable[[], None] = lambda: None
+    """Records were set aside for good (S21)."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:

@@ -16,6 +16,7 @@ from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.write_admission import is_cut_off
 from logstore.partition_log import PartitionLog
+from logstore.set_aside import permanent_place, tail_place
 from metadata.image import Partition
 from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
@@ -204,13 +205,24 @@ class ReplicaRole:
         if self.log.advance_high_watermark(high_watermark):
             self._context.purgatory.advance(self.safe_key, self.log.high_watermark)
 
-    def truncate_to(self, offset: int) -> None:
-        """As a follower: remove records that the leader does not have; the outcome for their writers is unknown."""
+    def truncate_to(self, offset: int, *, may_be_committed: bool = False) -> None:
+        """As a follower: remove records that the leader does not have; the outcome for their writers is unknown.
+
+        They are set aside if they are below the high watermark or `may_be_committed` (S21). Others are kept for some
+        days: a follower learns the high watermark a round late, and stores it only once a minute.
+        """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        self.log.truncate_to(offset)
+        log, now_ms = self.log, self._context.clock.wall_ms()
+        if not may_be_committed and offset >= log.high_watermark:
+            log.truncate_to(offset, place=tail_place(now_ms))
+            return
+        end_offset, place = log.log_end_offset, permanent_place("cut", now_ms)
+        log.truncate_to(offset, place=place)
+        logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
+        self._context.on_set_aside()
 
     def truncate_fully_and_start_at(self, offset: int) -> None:
-        """As a follower: drop all records and start at `offset`."""
+        """As a follower: delete all records, which are damaged or beyond retention, and start at `offset`."""
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         self.log.truncate_fully_and_start_at(offset)
 

@@ -17,6 +17,7 @@ from cli.local.ports import holder_of, is_free
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import nodes_text
+from metadata.hold import RECOVER_COMMAND
 
 if TYPE_CHECKING:
     from subprocess import Popen
@@ -120,6 +121,9 @@ def _wait(startup: Startup, *, timeout_s: float, all_or_none: bool, status_line:
             deadline = min(deadline, time.monotonic() + PATIENCE_AFTER_EXIT_S)
         if not startup.waiting:
             return
+        held = [reason for reasons in startup.waiting.values() for reason in reasons if RECOVER_COMMAND in reason]
+        if held and all(readiness.ask(node).answers for node in startup.waiting):  # a recovery needs them all
+            raise Failure(f"the nodes run, but {held[0]}", ExitCode.UNAVAILABLE)
         if time.monotonic() > deadline:
             raise (
                 _ended_failure(startup.ended)

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from logstore.files.open_files import OpenFiles
+from logstore.files.proof_file import ProofFile
 from logstore.storage import OUT_OF_DESCRIPTORS, OUT_OF_SPACE, TRANSIENT_ERRORS
 from wire.errors import ErrorCode, RefusedError
 
@@ -84,6 +85,7 @@ class Disk:
         self.path = path
         self.storage = storage
         self.open_files = OpenFiles(storage, capacity=open_files_max)
+        self.proof = ProofFile(storage, path)
         self.reserved_bytes = reserved_bytes
         self.failure: OSError | None = None
         self.admitted_bytes = 0

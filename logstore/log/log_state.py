@@ -286,6 +286,10 @@ class LogState:
             paths=self._unsynced_paths,
             directories=self._unsynced_directories,
         )
+        proof = self.disk.proof
+        if proof.unsynced_sequence:  # S22: no record is durable before the proof of the metadata that it depends on
+            sync.proof_sequence = proof.unsynced_sequence
+            sync.paths.append(proof.path)
         self._unsynced, self._unsynced_paths, self._unsynced_directories = [], [], []
         return sync
 
@@ -297,6 +301,8 @@ class LogState:
             self._sync_at_next_tick(sync)
         elif sync.error is not None:
             self.disk.fail(sync.error)
+        elif sync.proof_sequence and sync.is_done:
+            self.disk.proof.on_synced(sync.proof_sequence)
         if not sync.is_done or self.is_closed or self.damaged_from is not None:
             return
         if self.disk.failure is not None:

@@ -28,6 +28,7 @@ class LogSync:
         "log",
         "paths",
         "point",
+        "proof_sequence",
         "segments",
         "storage",
     )
@@ -52,6 +53,8 @@ class LogSync:
         self._handles = handles
         self.paths = paths
         self.directories = directories
+        self.proof_sequence = 0
+        """The write of the directory's proof that this sync covers; 0: none."""
         self.is_done = False
         self.error: OSError | None = None
 

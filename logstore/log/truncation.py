@@ -6,7 +6,7 @@ The order survives a crash at any point:
    log has grown (S13, T1).
 3. Segments are deleted, newest first.
 4. The last file is truncated and synced; otherwise old batches could reappear after new ones.
-The replica decides where to cut (S5).
+The replica decides where to cut (S5), and in which place the records are kept (S21, `kept_tail.py`).
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from logstore.files.checkpoints import RecoveryPoint
 from logstore.log.damage import forget_gaps, note_damage
+from logstore.log.kept_tail import copy_tail, make_tail_folder, move_segments
 from logstore.log.leader_epochs import NO_OFFSET
 from logstore.segments.batch_walk import BrokenBatchError
 from logstore.segments.segments import discard_segments
@@ -25,17 +26,20 @@ if TYPE_CHECKING:
     from logstore.segments.segment import Segment
 
 
-def truncate_to(log: LogState, offset: int) -> None:
-    """Remove everything from `offset` on, durably, including a batch that begins before `offset` and ends after it."""
+def truncate_to(log: LogState, offset: int, place: str | None) -> None:
+    """Remove everything from `offset` on, durably, including a batch that begins before `offset` and ends after it.
+
+    The records are kept in `place`; None deletes them.
+    """
     if offset >= log.log_end_offset:
         return
     if offset <= log.log_start_offset:
-        truncate_fully_and_start_at(log, offset)
+        truncate_fully_and_start_at(log, offset, place)
         return
     segment = next(iter(log.segments.from_offset(offset)))
     head = _locate(log, segment, offset)
     if head is not None and head.base_offset < log.log_start_offset:
-        truncate_fully_and_start_at(log, log.log_start_offset)
+        truncate_fully_and_start_at(log, log.log_start_offset, place)
         return
     position, end_offset = (segment.size_bytes if head is None else head.position), offset
     if head is not None and head.base_offset < offset:
@@ -43,13 +47,14 @@ def truncate_to(log: LogState, offset: int) -> None:
     for gap in segment.gaps:
         if gap.offset <= offset < gap.next_offset:
             position, end_offset = gap.position, gap.offset
+    kept_in = None if place is None else copy_tail(log, place, segment, position=position, offset=end_offset)
     _sync_names(log)
     log.compaction.clean_end_offset = min(log.compaction.clean_end_offset, end_offset)
     _lower_recovery_point(log, RecoveryPoint(end_offset, segment.base_offset, position))
     log.producers.discard_snapshots(end_offset)
     log.disk.attempt(lambda: segment.aborts.truncate_to(end_offset))
     _set_end(log, end_offset)
-    _delete_segments_from(log, segment.base_offset + 1)
+    _delete_segments_from(log, segment.base_offset + 1, kept_in)
     log.disk.attempt(lambda: segment.cut_to(position, end_offset))
     log.leader_epochs.truncate_from_end(end_offset)
     forget_gaps(log)
@@ -64,15 +69,16 @@ def _locate(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
             note_damage(log, segment, broken)
 
 
-def truncate_fully_and_start_at(log: LogState, offset: int) -> None:
-    """Remove all records, durably; the next offset is `offset`."""
+def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -> None:
+    """Remove all records, durably; the next offset is `offset`. They are kept in `place`; None deletes them."""
+    kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset
     _sync_names(log)
     log.compaction.clean_end_offset = 0
     lowest = min(first, log.log_start_offset, offset)
     _lower_recovery_point(log, RecoveryPoint(lowest, lowest, 0))
     log.producers.discard_snapshots(NO_OFFSET)
-    _delete_segments_from(log, 0)
+    _delete_segments_from(log, 0, kept_in)
     log.producers.restart_at(offset)
     log.restart_at(offset)
     log.recovery_point = RecoveryPoint(offset, offset, 0)
@@ -98,10 +104,12 @@ def _lower_recovery_point(log: LogState, point: RecoveryPoint) -> None:
             raise
 
 
-def _delete_segments_from(log: LogState, base_offset: int) -> None:
-    """Delete segments durably, newest first."""
+def _delete_segments_from(log: LogState, base_offset: int, kept_in: str | None) -> None:
+    """Delete segments durably, newest first, or move them into the folder `kept_in`."""
     removed = log.segments.remove_from(base_offset)
     log.begin_generation(removed)
+    if removed and kept_in is not None:
+        log.disk.attempt(lambda: move_segments(log, reversed(removed), kept_in))
     if removed:
         log.disk.attempt(lambda: discard_segments(log.disk, reversed(removed)))
         log.disk.attempt(lambda: log.disk.storage.fsync_directory(log.folder))

@@ -1,12 +1,15 @@
 """A broker reports lost replicas until the controller has recorded them, and counts its session from heartbeats."""
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any, cast
 from uuid import UUID
 
 from broker.controller.controller_session import ControllerSession
 from broker.controller.heartbeats import Heartbeats
+from broker.controller.registration import Registration
 from broker.errors import OutcomeUnknownError
+from broker.proofs import Proofs
 from metadata.answers import AdminAnswer, Done, HeartbeatAnswer, PartitionRefusal, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.image import Endpoint, Image
@@ -39,6 +42,7 @@ class FakeLink:
 
 class FakeQuorum:
     last_applied = 1
+    foreign_leader_id = None
 
     def on_role_change(self, _callback: object) -> None:
         pass
@@ -57,7 +61,13 @@ def heartbeats(link: FakeLink) -> Heartbeats:
     return Heartbeats(
         cast("Any", link),
         cast("Any", FakeQuorum()),
-        registration,
+        Registration(
+            registration,
+            link=cast("Any", link),
+            quorum=cast("Any", FakeQuorum()),
+            directories=cast("Any", SimpleNamespace(proofs=Proofs(UUID(int=1)), logs=list)),
+            image=lambda: Image.empty("cluster"),
+        ),
         session=ControllerSession(SESSION_TIMEOUT_MS),
         report=BrokerReport,
         interval_ms=100,

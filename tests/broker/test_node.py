@@ -175,7 +175,7 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
     async with alone.running() as node:
         await ready(node)
         assert [("pay", 0)] == node.health().leaderless
-        assert any("unclean.leader.election.enable" in reason for reason in node.health().reasons)
+        assert any("transfer-leader pay-0 --unclean" in reason for reason in node.health().reasons)
     shutil.rmtree(alone.directories[1] / "data")
     aside.rename(alone.directories[1] / "data")
     async with alone.running() as node:

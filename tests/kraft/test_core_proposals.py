@@ -5,7 +5,7 @@ import pytest
 from kraft.core import UNCOMMITTED_ENTRIES_MAX
 from kraft.errors import NotLeader, OutcomeUnknown
 from tests.kraft.peer_messages import Peer, entry
-from tests.kraft.simulated_cluster import simulated
+from tests.kraft.simulated_cluster import NodeFailedError, simulated
 from wire.errors import ErrorCode, RefusedError
 
 FORMED = (2, 0)
@@ -237,7 +237,7 @@ def test_an_entry_of_an_unknown_kind_stops_the_node_instead_of_being_skipped():
     with simulated(3, start=False) as cluster:
         core = cluster.start(1)
         Peer(cluster, 2).append(1, FORMED, entry(3, 1), commit=3)
-        with pytest.raises(AssertionError, match="unknown kind 99"):
+        with pytest.raises(NodeFailedError, match=r"entry 4 is of a kind \(99\) of a later release"):
             Peer(cluster, 2).append(1, (3, 1), (b"\x63later", 4, 1), commit=4)
         assert 3 == core.last_applied
 

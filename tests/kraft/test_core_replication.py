@@ -1,12 +1,11 @@
 """What a follower keeps, cuts and acknowledges, and what a leader counts: each test fails without its guard (S16)."""
 
 import msgspec
-import pytest
 
 from kraft.replication_progress import DENIALS_MAX, WINDOW_MESSAGES, Mode, ReplicationProgress
 from kraft.snapshot import Snapshot
 from tests.kraft.peer_messages import Peer, entry
-from tests.kraft.simulated_cluster import NodeFailedError, simulated
+from tests.kraft.simulated_cluster import simulated
 
 FORMED = (2, 0)
 """(index, term) of the last entry of a freshly formed log."""
@@ -298,21 +297,12 @@ def test_a_snapshot_reaches_a_follower_through_loss_and_a_broken_connection():
         cluster.check_acknowledged()
 
 
-def test_a_second_leader_in_one_term_stops_the_node():
-    with simulated(3, start=False) as cluster:
-        _, leader, other = lone_follower(cluster)
-        leader.append(1, FORMED)
-        with pytest.raises(NodeFailedError, match="two leaders in term 1"):
-            other.append(1, FORMED)
-
-
-def test_a_leader_that_contradicts_what_is_committed_stops_the_node():
+def test_a_second_leader_in_one_term_ends_the_term():
     with simulated(3, start=False) as cluster:
         core, leader, other = lone_follower(cluster)
-        leader.append(1, FORMED, entry(3, 1), commit=3)
-        with pytest.raises(NodeFailedError, match="differs at the committed entry 3"):
-            other.append(2, FORMED, entry(3, 2))
-        assert {3: 1} == terms(core)
+        leader.append(1, FORMED)
+        assert 2 == other.append(1, FORMED, entry(3, 1))["term"]
+        assert ({}, None) == (terms(core), core.leader_id)
 
 
 def test_an_observer_reads_committed_entries_in_pages_and_learns_when_they_are_gone():

@@ -23,7 +23,7 @@ ONE = UUID(int=1)
             ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3]],
         ),
         (encode_frame(FrameKind.REQUEST, Request(9, 0, b"\xff"))[FRAME_HEADER_BYTES:], [9, 0, b"\xff"]),
-        (log_fetch.encode(log_fetch.FetchLog(7, 500)), [1, 7, 500]),
+        (log_fetch.encode(log_fetch.FetchLog(7, 500)), [1, 7, 500, [0, 0]]),
         (log_fetch.encode(log_fetch.SnapshotChunk(1, 2, 3, 0, b"ab")), [4, 1, 2, 3, 0, b"ab"]),
         (encode_changes([VoterDirectoryChanged(1, None, ONE)]), [[1, None, ONE.bytes]]),
         (Snapshot(42, 3, {1: ONE}, b"state").encode()[FILE_HEADER_BYTES:], [42, 3, {1: ONE.bytes}, b"state"]),

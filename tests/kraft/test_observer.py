@@ -130,6 +130,10 @@ class FakeLog:
         self.entries, self.first = entries, first
         self.term, self.leader_id = 4, 2
         self.snapshots = 0
+        self.foreign_leader_id = None
+
+    def contradicts_observer(self, *_) -> bool:
+        return False
 
     @property
     def last_applied(self) -> int:

@@ -279,10 +279,15 @@ class SimulatedStorage:
         self._enter("rename", source)
         directory, name = self._parent(source)
         other, target_name = self._parent(target)
-        assert directory is other, "logstore renames within a directory"
         if name not in directory.live:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), source)
         node = directory.live[name]
+        if directory is not other:  # a file system's journal commits both names together, after all earlier ones
+            directory.change(lambda names: names.pop(name, None))
+            other.change(lambda names: names.__setitem__(target_name, node))
+            directory.sync()
+            other.sync()
+            return
 
         def move(names: dict[str, Node]) -> None:
             names.pop(name, None)

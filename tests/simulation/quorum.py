@@ -210,6 +210,7 @@ class SimulatedQuorum:
         self.os_process = current_process()
         self.leader_id: int | None = None
         self.foreign_leader_id: int | None = None
+        self.foreign_leader_id: int | None = None
         self.term = 0
         self.last_applied = 0
         self.failure: BaseException | None = None

@@ -222,14 +222,14 @@ class Watch:
         return append_replicated
 
     def _truncate_to(self, real: Any) -> Any:
-        def truncate_to(log: PartitionLog, offset: int) -> None:
+        def truncate_to(log: PartitionLog, offset: int, **how: Any) -> None:
             known = self._shadow(log)
             if known is not None and offset < log.log_end_offset:
                 self.check(known[0].will_truncate, current_process().address, offset)
                 known[1].cutting_to = min(offset, known[0].matching(current_process().address))
                 self.on_point("truncates", {current_process().address})
             try:
-                real(log, offset)
+                real(log, offset, **how)
             finally:  # a full disk may interrupt it
                 if known is not None:
                     known[1].cut()
@@ -239,13 +239,13 @@ class Watch:
         return truncate_to
 
     def _start_at(self, real: Any) -> Any:
-        def truncate_fully_and_start_at(log: PartitionLog, offset: int) -> None:
+        def truncate_fully_and_start_at(log: PartitionLog, offset: int, **how: Any) -> None:
             known = self._shadow(log)
             if known is not None:
                 self.check(known[0].will_start_at, current_process().address, offset)
                 known[1].cutting_to = 0
             try:
-                real(log, offset)
+                real(log, offset, **how)
             finally:  # a full disk may interrupt it
                 if known is not None:
                     known[1].cut()

@@ -67,6 +67,8 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     healthy: bool
     reasons: list[str]
     """What is wrong, and what to do about it."""
+    notices: list[str]
+    """What an operator should know although nothing is wrong now, such as records that are set aside."""
     brokers_count: int
     fenced_brokers: list[int]
     draining_brokers: list[int]
@@ -133,6 +135,7 @@ async def get_health(request: web.Request) -> web.Response:
             cluster_id=context.node.cluster_id,
             healthy=health.healthy,
             reasons=health.reasons,
+            notices=health.notices,
             brokers_count=len(image.brokers),
             fenced_brokers=health.fenced_brokers,
             draining_brokers=sorted(b.broker_id for b in image.brokers.values() if b.in_controlled_shutdown),

@@ -1,7 +1,7 @@
 """The cluster: health, quorum, metadata version, users, metrics."""
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, LOGIN, NOTHING
-from api.http.cluster import cluster_health, clusters, metadata_version, users
+from api.http.cluster import cluster_health, clusters, metadata_version, recovery, users
 from api.http.metrics import scrape
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import Route
@@ -49,6 +49,18 @@ def _clusters() -> list[Route]:
             name="getKraftQuorum",
             summary="Show the metadata quorum: its leader, term, and how far each voter is.",
             answers={200: cluster_health.QuorumData},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/quorum:recover",
+            recovery.recover,
+            needs=ALTER_CLUSTER,
+            name="recoverKraftQuorum",
+            summary="Go on with metadata that is older than the log directories.",
+            about="Only while health asks for it, else 409. Folders that the metadata lacks are set aside.",
+            body=recovery.RecoveryRequest,
+            example={"dry_run": True},
+            answers={200: recovery.RecoveryData},
         ),
         Route(
             "GET",

@@ -1,0 +1,76 @@
+"""The recovery of a cluster whose metadata is older than its log directories."""
+
+from typing import Final
+
+from aiohttp import web
+from msgspec import Struct
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.errors import EXISTS, ApiError
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import json_body_of
+from api.http.routing.paths import check_cluster
+from wire.errors import ErrorCode, RefusedError
+
+TIMEOUT_S: Final = 120.0
+
+
+class RecoveryRequest(Struct, forbid_unknown_fields=True):
+    dry_run: bool = False
+    """Only report what the recovery would do."""
+
+
+class UnknownTopicData(Answer):
+    """A topic with folders that the metadata lacks."""
+
+    topic_name: str
+    partitions_count: int
+    size_bytes: int
+    """Of one replica of each partition."""
+
+
+class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
+    """What the recovery did, or would do."""
+
+    cluster_id: str
+    dry_run: bool
+    node_ids: list[int]
+    """The nodes among which the longest log of each partition leads."""
+    silent_node_ids: list[int]
+    """The nodes that are down. Records that only they have are set aside when they start."""
+    partitions_count: int
+    partitions_without_log_count: int
+    """Partitions of which no running node has a log; they get no leader now."""
+    unknown_topics_count: int
+    unknown_topics: list[UnknownTopicData]
+    """The first of the topics whose folders are set aside."""
+
+
+async def recover(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    wanted = await json_body_of(request, RecoveryRequest)
+    try:
+        report = await context.node.recover(dry_run=wanted.dry_run, timeout_s=TIMEOUT_S)
+    except RefusedError as refused:
+        if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
+            raise ApiError(409, EXISTS, refused.message) from None
+        raise
+    return json_reply(
+        RecoveryData(
+            cluster_id=context.node.cluster_id,
+            dry_run=wanted.dry_run,
+            node_ids=list(report.node_ids),
+            silent_node_ids=list(report.silent_node_ids),
+            partitions_count=report.partitions_count,
+            partitions_without_log_count=report.partitions_without_log_count,
+            unknown_topics_count=report.unknown_topics_count,
+            unknown_topics=[
+                UnknownTopicData(
+                    topic_name=one.topic_name, partitions_count=one.partitions_count, size_bytes=one.size_bytes
+                )
+                for one in report.unknown_topics
+            ],
+        )
+    )

@@ -1,0 +1,90 @@
+"""Registers this process with the controller, which first judges its log directories by their proofs (S22).
+
+A process that has served does not take a new verdict: all that it holds in memory may be of another history, so it
+starts again (`OtherHistoryError`).
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import structs
+
+from broker.controller.controller_link import ControllerLink
+from broker.log_directories import LogDirectories
+from kraft.errors import OtherHistoryError
+from kraft.quorum import MetadataQuorum
+from metadata.answers import DirectoriesJudged, RegistrationAnswer
+from metadata.image import Broker, Image
+from metadata.requests import RegistrationRequest
+from metadata.verdicts import Verdict
+from wire.errors import ErrorCode, RefusedError
+
+TIMEOUT_S: Final = 5.0
+
+
+class Registration:
+    """The registration of one process."""
+
+    def __init__(
+        self,
+        request: RegistrationRequest,
+        *,
+        link: ControllerLink,
+        quorum: MetadataQuorum,
+        directories: LogDirectories,
+        image: Callable[[], Image],
+    ) -> None:
+        """`request` has the facts that do not change while the process runs."""
+        self.broker_id = request.broker_id
+        self.proofs = directories.proofs
+        self.refusal: str | None = None
+        """Why the controller does not register this broker, if an operator must act."""
+        self._request = request
+        self._link = link
+        self._quorum = quorum
+        self._directories = directories
+        self._image = image
+
+    def request(self) -> RegistrationRequest:
+        """The request as of now."""
+        return structs.replace(
+            self._request,
+            has_partitions=bool(self._directories.logs()),
+            proofs=self.proofs.all(),
+            has_foreign_journal=self._quorum.foreign_leader_id is not None,
+        )
+
+    async def register(self) -> Broker:
+        """Register, and return this broker once this node's image has it.
+
+        Raises RefusedError, OutcomeUnknownError, OutcomeUnknown or TimeoutError: try again. Raises OtherHistoryError.
+        """
+        try:
+            answer = await self._ask()
+        except RefusedError as refused:
+            if refused.code is ErrorCode.INCONSISTENT_CLUSTER_ID:
+                self.refusal = refused.message
+                self._start_again_if_served(refused.message)
+            raise
+        self.refusal = None
+        await self._quorum.wait_applied(answer.index, timeout_s=TIMEOUT_S)
+        mine = self._image().brokers.get(self.broker_id)
+        if mine is None or (mine.epoch, mine.incarnation_id) != (answer.broker_epoch, self._request.incarnation_id):
+            raise RefusedError(ErrorCode.STALE_BROKER_EPOCH, "this node's metadata lacks its new registration")
+        return mine
+
+    async def _ask(self) -> RegistrationAnswer:
+        while True:
+            request = self.request()
+            answer = await self._link.ask(request, timeout_s=TIMEOUT_S)
+            if not isinstance(answer, DirectoriesJudged):
+                assert isinstance(answer, RegistrationAnswer), answer
+                return answer
+            if request.has_foreign_journal and Verdict.RECOVERED in answer.verdicts:
+                raise OtherHistoryError("the cluster was recovered from other metadata", gives_up_journal=True)
+            self._start_again_if_served("the cluster was recovered, or no longer counts on this broker's directories")
+            self.proofs.on_verdicts(answer.verdicts)
+
+    def _start_again_if_served(self, reason: str) -> None:
+        if self.proofs.has_registered:
+            raise OtherHistoryError(reason)

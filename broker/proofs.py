@@ -1,0 +1,111 @@
+"""Keeps the proof in each log directory of this broker, and the verdict on it until that is carried out (S22).
+
+`metadata/directory_proofs.py` says what a proof and the verdicts mean. Invariants:
+- A process's incarnation is on disk in every directory before it registers, so a directory that lacks the registered
+  incarnation is an older copy.
+- A verdict is on disk before the registration that makes the proof fit, so a crash does not lose it.
+- A directory stores the position of an image before the broker acts on it, but only once this process is registered.
+"""
+
+import contextlib
+from collections.abc import Sequence
+from uuid import UUID
+
+import msgspec
+from msgspec import structs
+
+from broker.event_log import logger
+from logstore.log_directory import LogDirectory
+from metadata.directory_proofs import INCARNATIONS_MAX, DirectoryProof, position_of
+from metadata.image import Image
+from metadata.verdicts import Verdict
+from wire.errors import RefusedError
+
+Key = tuple[UUID, int]
+
+_encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
+_decoder = msgspec.msgpack.Decoder(DirectoryProof)
+
+
+class Proofs:
+    """The proofs of all log directories, in the order of `log.dirs`; used on the node's loop once they are open."""
+
+    def __init__(self, incarnation_id: UUID) -> None:
+        self.incarnation_id = incarnation_id
+        self.has_registered = False
+        """Whether this process was registered at some time."""
+        self._proofs: dict[LogDirectory, DirectoryProof] = {}
+        self._doubted: dict[LogDirectory, set[Key]] = {}
+
+    def open(self, directory: LogDirectory) -> None:
+        """Read a directory's proof and add this process to it, durably; raises OSError, RefusedError."""
+        proof = DirectoryProof(verdict=Verdict.UNPROVEN if directory.logs else Verdict.FITS)
+        if (content := directory.open_proof()) is not None:
+            with contextlib.suppress(msgspec.MsgspecError):
+                proof = _decoder.decode(content)
+        ids = (*proof.incarnation_ids, self.incarnation_id)
+        proof = structs.replace(proof, incarnation_ids=ids[:1] + ids[1:][1 - INCARNATIONS_MAX :])
+        directory.store_proof(_encoder.encode(proof), syncs=True)
+        self._proofs[directory] = proof
+
+    def all(self) -> tuple[DirectoryProof, ...]:
+        return tuple(self._proofs.values())
+
+    def broker_epoch_of(self, directory: LogDirectory) -> int:
+        """The last registration that the directory is known to have taken part in; -1 if none."""
+        return self._proofs[directory].broker_epoch
+
+    def on_verdicts(self, verdicts: Sequence[Verdict]) -> None:
+        """Store the controller's verdicts, durably."""
+        for (directory, proof), verdict in zip(self._proofs.items(), verdicts, strict=False):
+            if verdict > proof.verdict:
+                if verdict is Verdict.STALE:
+                    logger().error("log directory is older than its last use, replicas lost", path=directory.path)
+                self._store(directory, structs.replace(proof, verdict=verdict), syncs=True)
+
+    @property
+    def has_stale(self) -> bool:
+        """Whether some directory is older than the cluster believes."""
+        return any(proof.verdict is Verdict.STALE for proof in self._proofs.values())
+
+    def stale_logs(self) -> list[Key]:
+        return [key for one, proof in self._proofs.items() if proof.verdict is Verdict.STALE for key in one.logs]
+
+    def on_registered(self, broker_epoch: int, image: Image) -> None:
+        """Note the registration, which `image` has. The controller no longer counts on the stale logs."""
+        self.has_registered = True
+        for directory, proof in self._proofs.items():
+            verdict = min(proof.verdict, Verdict.RECOVERED) if directory.logs else Verdict.FITS
+            if verdict is not Verdict.FITS:
+                self._doubted.setdefault(directory, set(directory.logs))
+            registered = DirectoryProof(
+                incarnation_ids=(self.incarnation_id,),
+                broker_epoch=broker_epoch,
+                position=position_of(image),
+                verdict=verdict,
+            )
+            self._store(directory, registered, syncs=verdict is not Verdict.FITS)
+
+    def on_image(self, image: Image) -> None:
+        """Store the position of a new image."""
+        if self.has_registered:
+            position = position_of(image)
+            for directory, proof in self._proofs.items():
+                self._store(directory, structs.replace(proof, position=position), syncs=False)
+
+    def verdict_on(self, key: Key) -> Verdict:
+        """The verdict on the directory of this log, or FITS once the log is settled."""
+        return next((self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), Verdict.FITS)
+
+    def settle(self, key: Key) -> None:
+        """Note that a log is known to be of this history, or gone. After the last one its directory fits."""
+        for directory in [one for one, keys in self._doubted.items() if key in keys]:
+            self._doubted[directory].remove(key)
+            if not self._doubted[directory]:
+                del self._doubted[directory]
+                self._store(directory, structs.replace(self._proofs[directory], verdict=Verdict.FITS), syncs=False)
+
+    def _store(self, directory: LogDirectory, proof: DirectoryProof, *, syncs: bool) -> None:
+        self._proofs[directory] = proof
+        with contextlib.suppress(OSError, RefusedError):  # a directory that is offline or full takes no records either
+            directory.store_proof(_encoder.encode(proof), syncs=syncs)

@@ -1,0 +1,147 @@
+"""`kraft quorum recover`, and this node's answers to the questions of `peer_questions.py` (S22).
+
+Any node takes the command, registered or not, and passes it to the controller. That one asks all connected nodes for
+their logs, and commits the plan of `metadata/recovery_plan.py`. An interrupted recovery can be repeated, since the
+cluster is held until its last command.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+from uuid import UUID
+
+from broker import peer_questions
+from broker.access.changes import audited
+from broker.controller.active_controller import ActiveController
+from broker.controller.registration import Registration
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.log_directories import LogDirectories
+from broker.peer_questions import IdentifyBatch, LeaderBatch, ListLogs, Question, Reply, RunRecovery, ask
+from broker.replication.divergence import NO_EPOCH
+from broker.replication.log_comparison import batch_at
+from broker.replication.replica import Replica
+from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
+from kraft.quorum import MetadataQuorum
+from logstore.partition_log import PartitionLog
+from metadata.answers import OutcomeUnknownAnswer, Refused
+from metadata.image import Image
+from metadata.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
+from wire.errors import ErrorCode, RefusedError
+
+LIST_TIMEOUT_S: Final = 10.0
+
+
+class Recovery:
+    """Used on the node's loop."""
+
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        controller: ActiveController,
+        *,
+        broker_id: int,
+        image: Callable[[], Image],
+        directories: LogDirectories,
+        registration: Callable[[], Registration | None],
+        replica: Callable[[UUID, int], Replica],
+    ) -> None:
+        """`registration` is None until the log directories are open."""
+        self._quorum = quorum
+        self._controller = controller
+        self._broker_id = broker_id
+        self._image = image
+        self._directories = directories
+        self._registration = registration
+        self._replica = replica
+
+    async def recover(self, *, dry_run: bool, timeout_s: float) -> RecoveryReport:
+        """Let the cluster go on with its older metadata.
+
+        Raises RefusedError: ELECTION_NOT_NEEDED if the cluster is not held, BROKER_NOT_AVAILABLE without a controller.
+        Raises OutcomeUnknownError.
+        """
+        leader_id = self._quorum.leader_id
+        leader_id = self._quorum.foreign_leader_id if leader_id is None else leader_id
+        with audited(None if dry_run else {"change": "recover from older metadata"}):
+            if leader_id is None:
+                raise _no_controller("the metadata quorum has no leader: start a majority of its voters")
+            try:
+                question = RunRecovery(dry_run=dry_run)
+                return await ask(self._quorum, leader_id, question, RecoveryReport, timeout_s=timeout_s)
+            except PeerUnavailable as error:
+                raise _no_controller(str(error)) from None
+            except OutcomeUnknown as error:
+                message = f"the recovery may not be complete: {error}; repeat it if `kraft status` still asks for it"
+                raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, message) from None
+
+    async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
+        """Answer a question of another node, or pass its request to the controller."""
+        if not payload.startswith(peer_questions.FORMAT):
+            return await self._controller.answer_peer(node_id, payload)
+        try:
+            reply = await self._reply_to(peer_questions.decode_question(payload))
+        except RefusedError as refused:
+            reply = Refused.of(refused, index=0)
+        except (NotLeader, OutcomeUnknown, PeerUnavailable) as error:
+            reply = OutcomeUnknownAnswer(index=0, message=str(error))
+        return peer_questions.encode(reply)
+
+    async def _reply_to(self, question: Question) -> Reply:
+        match question:
+            case ListLogs():
+                return self._own_logs()
+            case IdentifyBatch():
+                return self._leader_batch(question)
+            case RunRecovery():
+                return await self._run(dry_run=question.dry_run)
+
+    def _own_logs(self) -> NodeLogs:
+        if (registration := self._registration()) is None:
+            raise _no_controller(f"node {self._broker_id} still opens its log directories: try again soon")
+        logs = tuple(
+            LogEnd(
+                topic_id=log.topic_id,
+                topic_name=log.topic_name,
+                partition=log.partition,
+                is_intact=log.damaged_from is None,
+                last_epoch=_last_epoch(log),
+                end_offset=log.log_end_offset,
+                size_bytes=log.size_bytes,
+            )
+            for log in self._directories.logs()
+            if not self._directories.is_offline(*log.key)
+        )
+        return NodeLogs(registration=registration.request(), logs=logs)
+
+    def _leader_batch(self, question: IdentifyBatch) -> LeaderBatch:
+        replica = self._replica(question.topic_id, question.partition)
+        if not replica.is_leader:
+            raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
+        return LeaderBatch(log_start_offset=replica.log.log_start_offset, batch=batch_at(replica.log, question.offset))
+
+    async def _run(self, *, dry_run: bool) -> RecoveryReport:
+        self._controller.check_held()
+        node_ids = sorted({self._broker_id, *self._quorum.connected_ids})
+        nodes = await asyncio.gather(*map(self._logs_of, node_ids))
+        plan = plan_recovery(self._image(), nodes)
+        if not dry_run:
+            await self._controller.recover(plan)
+            logger().warning("cluster recovered from older metadata", nodes=node_ids)
+        return plan.report
+
+    async def _logs_of(self, node_id: int) -> NodeLogs:
+        try:
+            return await ask(self._quorum, node_id, ListLogs(), NodeLogs, timeout_s=LIST_TIMEOUT_S)
+        except (PeerUnavailable, OutcomeUnknown) as error:
+            raise _no_controller(f"node {node_id} does not list its logs ({error}): try again, or stop it") from None
+
+
+def _last_epoch(log: PartitionLog) -> int:
+    """The epoch of the last record, also if retention has deleted it."""
+    latest = log.leader_epochs.latest
+    return NO_EPOCH if latest is None else latest
+
+
+def _no_controller(reason: str) -> RefusedError:
+    return RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"nothing was changed: {reason}")

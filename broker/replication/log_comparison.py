@@ -1,0 +1,111 @@
+"""Compares a log that may be of another history with its leader's, by content, before it follows (S6, S22).
+
+Leader epochs do not find that divergence: two histories may have given the same epoch to different leaders. Logs that
+have one identical batch are equal up to it, so a binary search finds the last such batch. All later records are set
+aside (S21). Compaction can make equal batches differ, and then more is set aside than needed.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+from uuid import UUID
+
+from broker.event_log import logger
+from broker.peer_questions import BatchIdentity, IdentifyBatch, LeaderBatch, ask
+from broker.replication.replica import Replica
+from kraft.errors import QuorumError
+from kraft.quorum import MetadataQuorum
+from logstore.partition_log import PartitionLog
+from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import iterate_batches
+
+TIMEOUT_S: Final = 3.0
+RETRY_S: Final = 0.1
+
+Key = tuple[UUID, int]
+
+
+def batch_at(log: PartitionLog, offset: int) -> BatchIdentity | None:
+    """The batch at or after an offset; None if there is none, or if it is damaged."""
+    try:
+        found = log.read(offset, max_bytes=1, upper_offset=log.log_end_offset)
+    except RefusedError as refused:
+        if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
+            raise
+        return None
+    batch = next(iterate_batches(found.data), None)
+    if batch is None:
+        return None
+    return BatchIdentity(
+        base_offset=batch.base_offset,
+        next_offset=batch.next_offset,
+        leader_epoch=batch.partition_leader_epoch,
+        crc=batch.crc,
+    )
+
+
+class LogComparisons:
+    """Compares one log at a time; `run` it as a task."""
+
+    def __init__(self, quorum: MetadataQuorum, *, on_compared: Callable[[Key], None]) -> None:
+        self._quorum = quorum
+        self._on_compared = on_compared
+        self._wanted: dict[Key, tuple[Replica, int]] = {}
+        self._has_work = asyncio.Event()
+
+    def begin(self, replica: Replica, leader_id: int) -> None:
+        """Compare this replica, which does not follow meanwhile, with its leader."""
+        self._wanted[replica.key] = replica, leader_id
+        self._has_work.set()
+
+    def cancel(self, key: Key) -> None:
+        """Leave the replica as it is, since its role has changed."""
+        self._wanted.pop(key, None)
+
+    async def run(self) -> None:
+        """Compare until cancelled; a leader that does not answer is asked again."""
+        while True:
+            await self._has_work.wait()
+            self._has_work.clear()
+            for key in list(self._wanted):
+                await self._compare(key)
+            if self._wanted:
+                self._has_work.set()
+                await asyncio.sleep(RETRY_S)
+
+    async def _compare(self, key: Key) -> None:
+        if (wanted := self._wanted.get(key)) is None:
+            return
+        replica = wanted[0]
+        try:
+            end_offset = await self._common_end(key, wanted)
+            if self._wanted.get(key) is not wanted:
+                return
+            if end_offset < replica.log.log_end_offset:
+                replica.truncate_to(end_offset, may_be_committed=True)
+        except (QuorumError, OSError):
+            return
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.UNSUPPORTED_VERSION:
+                return
+            logger().warning("log not compared with its leader", log=replica.name, reason=refused.message)
+        self.cancel(key)
+        self._on_compared(key)
+
+    async def _common_end(self, key: Key, wanted: tuple[Replica, int]) -> int:
+        """The end of the last batch that the leader has too, else the log's start."""
+        log, leader_id = wanted[0].log, wanted[1]
+        common_end = low = log.log_start_offset
+        high = log.log_end_offset
+        offset = high - 1
+        while low < high and self._wanted.get(key) is wanted:
+            own = batch_at(log, offset)
+            question = IdentifyBatch(topic_id=log.topic_id, partition=log.partition, offset=offset)
+            leader = await ask(self._quorum, leader_id, question, LeaderBatch, timeout_s=TIMEOUT_S)
+            if own is not None and own == leader.batch:
+                common_end = low = own.next_offset
+            else:
+                high = offset if own is None else min(offset, own.base_offset)
+                low = max(low, leader.log_start_offset)
+            offset = (low + high) // 2
+        return common_end

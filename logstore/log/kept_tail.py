@@ -1,0 +1,81 @@
+"""Keeps the end of a log that is about to be truncated, as a partition folder in a place of `set_aside.py` (S21).
+
+The part of the segment that is cut is copied before the log changes. Whole segments are moved, which needs no space.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from logstore.files.disk import storage_refusal, unlink_all
+from logstore.files.partition_folder import PartitionName, write_metadata
+from logstore.segments.segment import LOG_SUFFIX
+from logstore.set_aside import free_path
+from logstore.storage import parent_directory, write_fully
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from logstore.log.log_state import LogState
+    from logstore.segments.segment import Segment
+
+COPY_BYTES: Final = 1 << 20
+LEFT_FREE_BYTES: Final = 16 << 20
+"""A copy may use the disk's reserve down to this."""
+
+
+def make_tail_folder(log: LogState, place: str) -> str:
+    """Create the folder for the tail, durably; raises KAFKA_STORAGE_ERROR without space, else OSError."""
+    storage = log.disk.storage
+    try:
+        folder = free_path(storage, log.disk.path, place, log.folder.rpartition("/")[2])
+        storage.make_directory(folder)
+        write_metadata(storage, folder, PartitionName(log.topic_id, log.topic_name, log.partition))
+        storage.fsync_directory(parent_directory(folder))
+    except OSError as error:
+        log.disk.refuse_or_fail(error, f"no space to keep the end of {log.name}")
+    return folder
+
+
+def copy_tail(log: LogState, place: str, segment: Segment, *, position: int, offset: int) -> str:
+    """Copy the segment from `position` on, where `offset` begins, into a new tail folder, and return that.
+
+    Raises KAFKA_STORAGE_ERROR without space, else OSError; the log is unchanged then.
+    """
+    storage, size_bytes = log.disk.storage, segment.size_bytes - position
+    if size_bytes and storage.free_bytes(log.disk.path) < size_bytes + min(LEFT_FREE_BYTES, log.disk.reserved_bytes):
+        raise storage_refusal(
+            f"log directory {log.disk.path} has no space to keep the {size_bytes} bytes that must be cut from "
+            f"{log.name}: free space"
+        )
+    folder = make_tail_folder(log, place)
+    path = f"{folder}/{offset:020d}{LOG_SUFFIX}"
+    try:
+        if size_bytes:
+            _copy(log, segment, position, path)
+    except OSError as error:
+        unlink_all(storage, [path])
+        log.disk.refuse_or_fail(error, f"no space to keep the end of {log.name}")
+    return folder
+
+
+def _copy(log: LogState, segment: Segment, position: int, path: str) -> None:
+    storage = log.disk.storage
+    handle = storage.open(path, create=True)
+    try:
+        for start in range(position, segment.size_bytes, COPY_BYTES):
+            data = segment.read_at(min(COPY_BYTES, segment.size_bytes - start), start)
+            write_fully(storage, handle, data, start - position)
+        storage.fsync(handle)
+    finally:
+        storage.close(handle)
+    storage.fsync_directory(parent_directory(path))
+
+
+def move_segments(log: LogState, segments: Iterable[Segment], folder: str) -> None:
+    """Move the records of these segments into a tail folder, durably and in this order; their indexes stay."""
+    storage = log.disk.storage
+    for segment in segments:
+        if segment.size_bytes:
+            storage.rename(segment.file.path, f"{folder}/{segment.file.path.rpartition('/')[2]}")
+    storage.fsync_directory(folder)

@@ -1,0 +1,70 @@
+"""Entries about the cluster's history: a new timeline, and the recovery from older metadata (S22).
+
+Invariants: timelines follow each other without a gap; a recovery only raises epochs and producer ids.
+"""
+
+from uuid import UUID
+
+from msgspec import structs
+
+from metadata.answers import AnswerWindow, Done
+from metadata.apply_result import ApplyResult
+from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
+from metadata.delta import NOTHING, Delta
+from metadata.directory_proofs import RECOVERED_INCARNATION, RECOVERING_INCARNATION
+from metadata.image import TIMELINES_MAX, Broker, Image, Partition, Timeline, Topic
+
+
+def begin_timeline(image: Image, index: int, command: BeginTimeline) -> ApplyResult:
+    return ApplyResult(with_timeline(image, command.timeline_id), NOTHING, Done(index=index))
+
+
+def with_timeline(image: Image, timeline_id: UUID) -> Image:
+    """The image with a timeline that begins after its last command."""
+    timeline = Timeline(timeline_id=timeline_id, after_index=image.applied_index)
+    return structs.replace(image, timelines=(*image.timelines, timeline)[-TIMELINES_MAX:])
+
+
+def recover(image: Image, index: int, command: Recover) -> ApplyResult:
+    brokers = dict(image.brokers)
+    for start in command.brokers:
+        brokers[start.broker_id] = _broker_of(start)
+    incarnation_id = RECOVERED_INCARNATION if command.is_last else RECOVERING_INCARNATION
+    brokers = {
+        broker_id: structs.replace(broker, epoch=index, incarnation_id=incarnation_id, fenced=True)
+        for broker_id, broker in brokers.items()
+    }
+    topics = {
+        one.topic_id: _recovered_topic(image.topics[one.topic_id], one, command.epoch_step)
+        for one in command.topics
+        if one.topic_id in image.topics
+    }
+    after = structs.replace(
+        image,
+        brokers=brokers,
+        answers=dict.fromkeys(brokers, AnswerWindow(broker_epoch=index)),
+        topics={**image.topics, **topics},
+        next_producer_id=max(image.next_producer_id, command.next_producer_id),
+    )
+    return ApplyResult(after, Delta.between(image, after), Done(index=index))
+
+
+def _broker_of(start: RegisterBroker) -> Broker:
+    """A broker with the directories that the recovery has seen."""
+    facts = structs.asdict(start)
+    return Broker(epoch=facts.pop("expected_broker_epoch"), **facts)
+
+
+def _recovered_topic(topic: Topic, recovered: RecoveredTopic, epoch_step: int) -> Topic:
+    partitions = tuple(
+        Partition(
+            replicas=replicas,
+            in_sync_replicas=(),
+            eligible_leader_replicas=eligible,
+            leader_epoch=before.leader_epoch + epoch_step,
+            partition_epoch=before.partition_epoch + epoch_step,
+            last_known_leader=eligible[0] if eligible else -1,
+        )
+        for before, (replicas, eligible) in zip(topic.partitions, recovered.partitions, strict=False)
+    )
+    return structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :])

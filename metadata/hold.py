@@ -1,0 +1,48 @@
+"""The controller's hold on a cluster whose metadata is older than some broker's log directories (S22).
+
+Such metadata would give leader epochs and producer ids a second time. So the controller fences all brokers and accepts
+no change for as long as that broker asks to be registered. The hold is in memory only, and pure.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from wire.errors import ErrorCode, RefusedError
+
+RECOVER_COMMAND: Final = "kraft quorum recover"
+
+
+def hold_reason(broker_ids: Sequence[int]) -> str:
+    """Why the cluster serves nothing, and the ways out."""
+    nodes = f"node{'s' if len(broker_ids) > 1 else ''} {', '.join(map(str, broker_ids))}"
+    return (
+        f"the cluster's metadata is older than the log directories of {nodes}, so nothing is served. Put the newest "
+        f"metadata back, or go on with this one: {RECOVER_COMMAND}"
+    )
+
+
+class Hold:
+    """The brokers whose directories are ahead of the metadata; `now_ms` is monotonic time."""
+
+    def __init__(self, lasts_ms: int) -> None:
+        """`lasts_ms`: how long the hold outlasts a broker's last request."""
+        self._lasts_ms = lasts_ms
+        self._asked_ms: dict[int, int] = {}
+
+    def add(self, broker_id: int, now_ms: int) -> None:
+        self._asked_ms[broker_id] = now_ms
+
+    def remove(self, broker_id: int) -> None:
+        self._asked_ms.pop(broker_id, None)
+
+    def clear(self) -> None:
+        self._asked_ms.clear()
+
+    def broker_ids(self, now_ms: int) -> tuple[int, ...]:
+        """The brokers that hold the cluster; empty if it may serve."""
+        return tuple(sorted(one for one, asked_ms in self._asked_ms.items() if now_ms - asked_ms <= self._lasts_ms))
+
+    def check(self, now_ms: int) -> None:
+        """Raise RefusedError(INCONSISTENT_CLUSTER_ID) while the cluster is held."""
+        if broker_ids := self.broker_ids(now_ms):
+            raise RefusedError(ErrorCode.INCONSISTENT_CLUSTER_ID, hold_reason(broker_ids))

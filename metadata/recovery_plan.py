@@ -1,0 +1,174 @@
+"""Plans `kraft quorum recover`: the commands that let older metadata go on with the logs that the nodes have (S22).
+
+The in-sync replicas of older metadata mean nothing, so the longest log of each partition becomes its only eligible
+leader. Epochs and producer ids rise far beyond all that the nodes have seen, since nodes that are down may have seen
+more. A move that was under way is given up. Pure.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Annotated, Final, NamedTuple
+from uuid import UUID
+
+from msgspec import Meta, Struct
+
+from metadata import bounds
+from metadata.commands import Recover, RecoveredTopic
+from metadata.controller import registration_of
+from metadata.image import OPERATIONS_METADATA_VERSION, BrokerIds, Image, Partition, Topic
+from metadata.requests import RegistrationRequest
+
+EPOCH_STEP: Final = 10**6
+PRODUCER_ID_STEP: Final = 2**32
+INDEX_STEP: Final = 10_000
+"""More entries than a voter keeps with its default settings: every voter replaces the commands of the recovery by a
+snapshot, which older releases can read."""
+PARTITIONS_PER_COMMAND: Final = 10_000
+NAMED_TOPICS_MAX: Final = 100
+
+
+class LogEnd(Struct, frozen=True, kw_only=True, array_like=True):
+    """One log of a node."""
+
+    topic_id: UUID
+    topic_name: bounds.RequestedNameField
+    partition: bounds.CountField
+    is_intact: bool
+    last_epoch: bounds.EpochField
+    end_offset: bounds.LogIndexField
+    size_bytes: bounds.BytesField
+
+
+class NodeLogs(Struct, frozen=True, kw_only=True, tag="node_logs"):
+    """What a running node has in its log directories."""
+
+    registration: RegistrationRequest
+    logs: tuple[LogEnd, ...]
+
+
+class UnknownTopic(Struct, frozen=True, kw_only=True):
+    """A topic with folders that the metadata lacks; `size_bytes` counts the largest replica of each."""
+
+    topic_name: bounds.RequestedNameField
+    partitions_count: bounds.CountField
+    size_bytes: bounds.BytesField
+
+
+class RecoveryReport(Struct, frozen=True, kw_only=True, tag="recovery_report"):
+    """What a recovery does, for the operator."""
+
+    node_ids: BrokerIds
+    silent_node_ids: BrokerIds
+    partitions_count: bounds.CountField
+    partitions_without_log_count: bounds.CountField
+    unknown_topics_count: bounds.CountField
+    unknown_topics: Annotated[tuple[UnknownTopic, ...], Meta(max_length=NAMED_TOPICS_MAX)]
+
+
+class RecoveryPlan(NamedTuple):
+    """Commit `commands` in order, then skip `skipped_entries` indexes, so that no broker epoch is given twice."""
+
+    commands: list[Recover]
+    skipped_entries: int
+    report: RecoveryReport
+
+
+Holders = Mapping[tuple[UUID, int], Mapping[int, LogEnd]]
+"""The logs of each partition, by broker id."""
+
+
+def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
+    """The plan for this image and the nodes that run."""
+    holders: defaultdict[tuple[UUID, int], dict[int, LogEnd]] = defaultdict(dict)
+    for node in nodes:
+        for log in node.logs:
+            holders[log.topic_id, log.partition][node.registration.broker_id] = log
+    running = {node.registration.broker_id for node in nodes}
+    positions = [proof.position for node in nodes for proof in node.registration.proofs]
+    topics = [_recovered_topic(topic, holders, running) for topic in image.topics.values()]
+    epoch_step = EPOCH_STEP + max(_epochs_ahead(image, holders), default=0)
+    next_producer_id = max([image.next_producer_id, *(position.next_producer_id for position in positions)])
+    brokers = tuple(registration_of(image, node.registration) for node in nodes)
+    commands = [
+        Recover(brokers=brokers),
+        *(Recover(topics=some, epoch_step=epoch_step) for some in _in_parts(topics)),
+        Recover(next_producer_id=next_producer_id + PRODUCER_ID_STEP, is_last=True),
+    ]
+    unknown = _unknown_topics(image, holders)
+    report = RecoveryReport(
+        node_ids=tuple(sorted(running)),
+        silent_node_ids=tuple(sorted(image.brokers.keys() - running)),
+        partitions_count=sum(len(topic.partitions) for topic in topics),
+        partitions_without_log_count=sum(
+            (topic.topic_id, index) not in holders for topic in topics for index in range(len(topic.partitions))
+        ),
+        unknown_topics_count=len(unknown),
+        unknown_topics=tuple(islice(unknown, NAMED_TOPICS_MAX)),
+    )
+    indexes_ahead = max([0, *(position.index - image.applied_index for position in positions)])
+    has_older_readers = image.cluster_metadata_version < OPERATIONS_METADATA_VERSION
+    is_complete = not report.silent_node_ids and not has_older_readers
+    return RecoveryPlan(commands, indexes_ahead + (0 if is_complete else INDEX_STEP), report)
+
+
+def _epochs_ahead(image: Image, holders: Holders) -> Iterator[int]:
+    for key, logs in holders.items():
+        if (state := image.partition(*key)) is not None:
+            yield max(0, max(log.last_epoch for log in logs.values()) - state.leader_epoch)
+
+
+def _recovered_topic(topic: Topic, holders: Holders, running: Collection[int]) -> RecoveredTopic:
+    partitions = tuple(
+        _replicas_and_eligible(state, holders.get((topic.topic_id, index), {}), running)
+        for index, state in enumerate(topic.partitions)
+    )
+    return RecoveredTopic(topic_id=topic.topic_id, partitions=partitions)
+
+
+def _replicas_and_eligible(
+    state: Partition, logs: Mapping[int, LogEnd], running: Collection[int]
+) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Without any log the partition waits for a broker that is down. A longest log on a broker that is no replica was
+    moved there later: it replaces a replica.
+    """
+    replicas = state.original_replicas or state.replicas
+    if not logs:
+        complete = {*state.in_sync_replicas, *state.eligible_leader_replicas}
+        return replicas, tuple(one for one in replicas if one in complete and one not in running)
+
+    def length(broker_id: int) -> tuple[bool, int, int]:
+        log = logs.get(broker_id)
+        return (False, -2, 0) if log is None else (log.is_intact, log.last_epoch, log.end_offset)
+
+    longest = max((one for one in (*replicas, *sorted(logs)) if one in logs), key=length)
+    if longest not in replicas:
+        shortest = min(replicas, key=lambda one: (one not in running, length(one)))
+        replicas = tuple(longest if one == shortest else one for one in replicas)
+    return replicas, (longest,)
+
+
+def _in_parts(topics: Sequence[RecoveredTopic]) -> Iterator[tuple[RecoveredTopic, ...]]:
+    """Parts that fit into a command; a topic's id takes as much space as a few partitions."""
+    part: list[RecoveredTopic] = []
+    weight = 0
+    for topic in topics:
+        if part and weight + len(topic.partitions) > PARTITIONS_PER_COMMAND:
+            yield tuple(part)
+            part, weight = [], 0
+        part.append(topic)
+        weight += len(topic.partitions) + 2
+    if part:
+        yield tuple(part)
+
+
+def _unknown_topics(image: Image, holders: Holders) -> list[UnknownTopic]:
+    sizes: defaultdict[str, list[int]] = defaultdict(list)
+    for key, logs in holders.items():
+        largest = max(logs.values(), key=lambda log: log.size_bytes)
+        if image.partition(*key) is None and largest.size_bytes:
+            sizes[largest.topic_name].append(largest.size_bytes)
+    return [
+        UnknownTopic(topic_name=name, partitions_count=len(found), size_bytes=sum(found))
+        for name, found in sorted(sizes.items())
+    ]
