@@ -1,0 +1,99 @@
+"""Records that leave a log are kept where they can be listed, whenever the power fails (S21); and the proof (S22)."""
+
+import contextlib
+import errno
+from random import Random
+
+import pytest
+
+from logstore.inspection import iterate_folder, list_logs
+from logstore.log_config import LogConfig
+from logstore.set_aside import TAILS_KEPT_MS, permanent_place, places, tail_place
+from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
+from tests.logstore.simulated_storage import SimulatedStorage
+from wire.errors import RefusedError
+
+CONFIG = LogConfig(segment_bytes=3 * len(batch([b"record-00"])), retention_ms=-1)
+NOW_MS = 1_800_000_000_000
+RECORDS = [(offset, b"record-%02d" % offset) for offset in range(8)]
+
+
+def a_log():
+    storage = SimulatedStorage()
+    owner = Owner(storage).open(CONFIG)
+    log = owner.log(config=CONFIG)
+    for _, value in RECORDS:
+        append(log, [value])
+    owner.settle()
+    owner.directory.checkpoint()
+    owner.settle()
+    return storage, owner, log
+
+
+def kept(storage):
+    return [
+        (record.offset, record.value)
+        for place in places(storage, "data")
+        for log in list_logs(storage, place.path)
+        for found in iterate_folder(storage, log.folder)
+        if found.batch is not None
+        for record in found.batch.records()
+    ]
+
+
+@pytest.mark.parametrize("offset", range(8))
+def test_s21_a_cut_keeps_exactly_the_records_that_leave_the_log(offset):
+    storage, _, log = a_log()
+    log.truncate_to(offset, place=permanent_place("cut", NOW_MS))
+    storage.crash(Random(offset))
+    log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
+    assert (RECORDS[:offset], RECORDS[offset:]) == (read_all(log), kept(storage))
+    assert ["data/set-aside/20270115T0800Z-cut"] == [place.path for place in places(storage, "data")]
+
+
+@pytest.mark.parametrize("operation", ["pwrite", "fsync", "fsync_directory", "rename", "make_directory", "truncate"])
+@pytest.mark.parametrize("offset", [0, 1])
+def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):
+    for after in range(8):
+        storage, _, log = a_log()
+        storage.fail(operation, errno.EIO, after=after)
+        with contextlib.suppress(OSError):
+            log.truncate_to(offset, place=permanent_place("cut", NOW_MS))
+        storage.crash(Random(after))
+        log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
+        assert set(RECORDS) == {*read_all(log), *kept(storage)}
+
+
+def test_s21_a_tail_that_does_not_fit_is_not_cut():
+    storage, owner, log = a_log()
+    storage.capacity_bytes = 1 << 20
+    with pytest.raises(RefusedError, match="no space to keep"):
+        log.truncate_to(4, place=tail_place(NOW_MS))
+    assert (RECORDS, False) == (read_all(log), owner.directory.is_offline)
+
+
+def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
+    storage, owner, log = a_log()
+    log.truncate_to(7, place=tail_place(NOW_MS))
+    log.truncate_to(6, place=tail_place(NOW_MS))
+    owner.directory.set_log_aside(TOPIC_ID, 0, permanent_place("unknown", NOW_MS))
+    for later_ms, left in ((TAILS_KEPT_MS, RECORDS), (TAILS_KEPT_MS + 60_000, RECORDS[:6])):
+        owner.directory.run_retention(NOW_MS + later_ms)
+        owner.settle()
+        assert left == sorted(kept(storage))
+    assert [True] == [place.is_permanent for place in places(storage, "data")]
+    assert owner.directory.set_aside_bytes() > 6 * len(batch([b"record-00"]))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_s22_a_power_cut_leaves_the_proof_under_which_the_last_record_was_synced_or_a_later_one(seed):
+    storage, owner, log = a_log()
+    assert owner.directory.open_proof() is None
+    owner.directory.store_proof(b"1", syncs=True)
+    owner.directory.store_proof(b"2", syncs=False)
+    append(log, [b"under the second proof"])
+    owner.settle()
+    for later in (b"3", b"4"):
+        owner.directory.store_proof(later, syncs=False)
+    storage.crash(Random(seed))
+    assert Owner(storage).open(CONFIG).directory.open_proof() in (b"2", b"3", b"4")

@@ -1,0 +1,170 @@
+"""The controller believes a directory only for what it proves, and recovers from older metadata (S22)."""
+
+import pytest
+from msgspec import structs
+
+from metadata.answers import DirectoriesJudged
+from metadata.commands import BeginTimeline, Proposal
+from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
+from metadata.history_entries import with_timeline
+from metadata.image import TIMELINES_MAX
+from metadata.recovery_plan import EPOCH_STEP, PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
+from metadata.requests import CreateTopicRequest, RegistrationRequest
+from metadata.verdicts import Verdict
+from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id
+from wire.errors import RefusedError
+
+
+@pytest.fixture(params=["first version", "latest version"])
+def world(request):
+    world = World(brokers=3)
+    world.ids = 10_000  # beyond the ids of incarnations
+    if request.param == "latest version":
+        world.upgrade()
+    world.create("pay", (1, 2))
+    return world
+
+
+def proof_of(world, broker_id):
+    broker = world.image.brokers[broker_id]
+    position = position_of(world.image)
+    return DirectoryProof(incarnation_ids=(broker.incarnation_id,), broker_epoch=broker.epoch, position=position)
+
+
+def verdict(world, proof, *, directory=101):
+    return judge(world.image, world.image.brokers[1], an_id(directory), proof)
+
+
+def request_of(world, broker_id, proof):
+    broker = world.image.brokers[broker_id]
+    return RegistrationRequest(
+        broker_id=broker_id,
+        cluster_id=CLUSTER_ID,
+        incarnation_id=world.new_id(),
+        directory_ids=broker.directory_ids,
+        http=broker.http,
+        peer=broker.peer,
+        proofs=(proof,),
+    )
+
+
+def register(world, broker_id, proof):
+    return world.controller.register(world.image, request_of(world, broker_id, proof), now_ms=world.now_ms)
+
+
+def test_s22_a_copy_from_before_the_last_start_is_stale_and_must_store_that_before_it_registers(world):
+    copy = proof_of(world, 1)
+    assert Verdict.FITS is verdict(world, copy)
+    world.start(1, incarnation=2)
+    assert (Verdict.STALE, Verdict.STALE) == (verdict(world, copy), verdict(world, DirectoryProof()))
+    assert DirectoriesJudged(index=world.image.applied_index, verdicts=(Verdict.STALE,)) == register(world, 1, copy)
+    assert isinstance(register(world, 1, structs.replace(copy, verdict=Verdict.STALE)), Proposal)
+
+
+def test_a_start_that_died_before_it_learnt_of_its_registration_fits(world):
+    proof = proof_of(world, 1)
+    world.start(1, incarnation=2)
+    assert Verdict.FITS is verdict(world, structs.replace(proof, incarnation_ids=(an_id(1001), an_id(1002), an_id(7))))
+
+
+def test_a_directory_that_missed_a_start_or_that_an_older_release_ran_is_not_stale():
+    world = World(brokers=1)
+    proof = proof_of(world, 1)
+    world.start(1, incarnation=2)
+    assert Verdict.UNPROVEN is verdict(world, proof, directory=999)
+    world.releases = {1: 3}
+    world.start(1, incarnation=3)
+    assert (Verdict.UNPROVEN, Verdict.UNPROVEN) == (verdict(world, proof), verdict(world, DirectoryProof()))
+
+
+def test_s22_metadata_from_before_a_registration_or_a_command_is_older(world):
+    backup = world.image
+    world.create("late", (1,))
+    same_start = proof_of(world, 1)
+    world.start(1, incarnation=2)
+    later_start = proof_of(world, 1)
+    world.image = backup
+    assert (Verdict.AHEAD, Verdict.AHEAD) == (verdict(world, same_start), verdict(world, later_start))
+
+
+def test_s22_metadata_that_went_on_beyond_the_lost_indexes_is_still_older():
+    world = World(brokers=1)
+    world.upgrade()
+    backup, seen_before = world.image, proof_of(world, 1)
+    world.create("late", (1,))
+    seen_later = proof_of(world, 1)
+    world.image = backup
+    for number in range(5):
+        world.propose(BeginTimeline(timeline_id=an_id(number)))
+    world.restore()
+    assert (Verdict.FITS, Verdict.AHEAD) == (verdict(world, seen_before), verdict(world, seen_later))
+
+
+def test_a_position_from_before_all_remembered_timelines_has_passed():
+    world = World(brokers=1)
+    world.upgrade()
+    image, position = world.image, position_of(world.image)
+    for number in range(TIMELINES_MAX + 1):
+        image = with_timeline(image, an_id(number))
+    assert (TIMELINES_MAX, True) == (len(image.timelines), has_passed(image, position))
+
+
+def ahead_of(world):
+    """Put older metadata back; returns the proof of broker 1."""
+    backup = world.image
+    world.create("late", (1,))
+    proof, world.image = proof_of(world, 1), backup
+    return proof
+
+
+def test_s22_older_metadata_serves_nothing_while_that_broker_asks(world):
+    with pytest.raises(RefusedError, match=r"older than the log directories of node 1.*kraft quorum recover"):
+        register(world, 1, ahead_of(world))
+    world.pass_time(1000, alive=(2, 3))
+    assert all(broker.fenced for broker in world.image.brokers.values())
+    for refused in (lambda: register(world, 2, proof_of(world, 2)), lambda: world.ask(CreateTopicRequest(name="x"))):
+        with pytest.raises(RefusedError, match="kraft quorum recover"):
+            refused()
+    world.pass_time(SESSION_MS + 1000, alive=(2, 3))
+    assert 2 == world.partition("pay").leader
+
+
+def plan_for(world, proof, ends):
+    topic_id = world.image.topic("pay").topic_id
+
+    def log(epoch, end_offset, topic=(topic_id, "pay")):
+        facts = {"is_intact": True, "last_epoch": epoch, "end_offset": end_offset, "size_bytes": 100}
+        return LogEnd(topic_id=topic[0], topic_name=topic[1], partition=0, **facts)
+
+    nodes = [
+        NodeLogs(registration=request_of(world, broker_id, proof), logs=(log(*end), log(0, 1, (an_id(5), "late"))))
+        for broker_id, end in ends.items()
+    ]
+    return plan_recovery(world.image, nodes)
+
+
+@pytest.mark.parametrize(
+    ("ends", "replicas", "leader"),
+    [
+        ({1: (3, 10), 2: (7, 5)}, (1, 2), 2),
+        ({1: (7, 6), 2: (7, 5)}, (1, 2), 1),
+        ({1: (3, 10), 2: (2, 5), 3: (7, 5)}, (1, 3), 3),
+    ],
+)
+def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice(world, ends, replicas, leader):
+    proof = ahead_of(world)
+    proof = structs.replace(proof, position=structs.replace(proof.position, next_producer_id=1 << 50))
+    plan = plan_for(world, proof, ends)
+    for command in plan.commands:
+        assert Verdict.AHEAD is verdict(world, proof)  # an interrupted recovery leaves the cluster held
+        world.propose(command)
+    world.restore()
+    state = world.partition("pay")
+    assert (replicas, (), (leader,)) == (state.replicas, state.in_sync_replicas, state.eligible_leader_replicas)
+    assert state.leader_epoch >= 7 + EPOCH_STEP
+    assert world.image.next_producer_id >= (1 << 50) + PRODUCER_ID_STEP
+    assert Verdict.RECOVERED is verdict(world, proof)
+    assert ["late"] == [topic.topic_name for topic in plan.report.unknown_topics]
+    for broker_id in replicas:
+        world.start(broker_id, incarnation=2)
+    assert leader == world.partition("pay").leader
