@@ -235,7 +235,7 @@ def test_every_link_leads_somewhere(page):
 
 def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_that_prove_it():
     table = rows(ARCHITECTURE.read_text(), "What holds, and where")
-    names = [*(f"S{number}" for number in range(1, 21)), *(f"T{number}" for number in range(1, 6))]
+    names = [*(f"S{number}" for number in range(1, 23)), *(f"T{number}" for number in range(1, 6))]
     assert names == [row[0] for row in table]
     silent = [
         f"{path} does not name {row[0]}"
