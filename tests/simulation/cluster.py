@@ -124,6 +124,18 @@ class SimulatedCluster:
         self.loop.call_soon(self.kill, node_id, context=Context())
         self.loop.call_later(RESTART_S, self.start, node_id, context=Context())
 
+    def start_again(self, node_id: int, *, gives_up_journal: bool) -> None:
+        """Replace a node that has met another history, as its process does (S22)."""
+
+        def replace(process: SimulatedProcess) -> None:
+            if self.processes.get(node_id) is process:
+                self.kill(node_id)
+                if gives_up_journal:
+                    self.metadata.lose_disk(node_id)
+                self.start(node_id)
+
+        self.loop.call_soon(replace, self.processes[node_id], context=Context())
+
     def failed(self, node_id: int, error: BaseException) -> None:
         if self.bug is None:
             self.bug = error
@@ -262,9 +274,11 @@ class SimulatedCluster:
 
 
 @contextlib.contextmanager
-def simulated_cluster(seed: int, **settings: int) -> Iterator[SimulatedCluster]:
+def simulated_cluster(
+    seed: int, make: type[SimulatedCluster] = SimulatedCluster, **settings: int
+) -> Iterator[SimulatedCluster]:
     """Yield a cluster and its loop, for one `loop.run_until_complete`."""
     with virtual_loop() as loop:
-        cluster = SimulatedCluster(loop, seed, **settings)
+        cluster = make(loop, seed, **settings)
         with cluster.watch.installed(), cluster.network.with_descriptors():
             yield cluster

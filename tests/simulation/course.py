@@ -9,9 +9,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from logstore.set_aside import SET_ASIDE
+from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.bound_producer import NEXT_LEADER_WITHIN_S, BoundProducer
 from tests.simulation.clients import Producer
 from tests.simulation.consumer import Consumer
+from tests.simulation.machine import DISK
 from tests.simulation.memory_checker import MemoryChecker
 from tests.simulation.new_topics import NewTopicsProducer
 from tests.simulation.slow_readers import SlowReaders
@@ -45,6 +48,12 @@ class Course(ABC):
     @abstractmethod
     def outcomes(self) -> Counter[str]:
         """The answers that producers got; `ok` counts acknowledged sends."""
+
+    def check_set_aside(self) -> None:
+        """S21: whatever machines do, no node sets anything aside for good."""
+        for node_id, machine in self._cluster.machines.items():
+            if paths := [path for path in machine.disk.paths() if path.startswith(f"{DISK}/{SET_ASIDE}/")]:
+                raise ViolationError("S21", f"no operator has erred, and node {node_id} has set aside {paths}")
 
     async def _heal_replicas(self) -> None:
         began_s = self._mend()

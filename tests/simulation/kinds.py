@@ -3,8 +3,12 @@
 from typing import Final, NamedTuple
 
 from tests.simulation.clock_faults import OnlyClocks
+from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.nemesis import Nemesis
+from tests.simulation.operator.cluster import OperatedCluster
+from tests.simulation.operator.course import OperatorCourse
+from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.transactions.course import MixedFaultsCourse
 from tests.simulation.transactions.faults import TransactionNemesis
 from tests.simulation.transactions.one_failure import OneFailure, OneFailureCourse
@@ -14,6 +18,7 @@ REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
+OPERATOR: Final = "operator"
 
 
 class Kind(NamedTuple):
@@ -21,6 +26,7 @@ class Kind(NamedTuple):
     nemesis: type[Nemesis]
     sizes: tuple[tuple[int, int], ...] = ((3, 3), (4, 3), (3, 3), (4, 3), (5, 3), (5, 5))
     """Numbers of nodes and of voters."""
+    cluster: type[SimulatedCluster] = SimulatedCluster
 
 
 KINDS: Final = {
@@ -28,5 +34,6 @@ KINDS: Final = {
     CLOCKS: Kind(ReplicationCourse, OnlyClocks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),
+    OPERATOR: Kind(OperatorCourse, Mistakes, ((3, 3), (4, 3), (3, 3), (3, 1), (3, 3), (2, 1), (1, 1)), OperatedCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

@@ -198,7 +198,13 @@ class SimulatedMachine:
         self.sync_s = (0.0001, 0.001)
         self._loop = loop
         self._rng = rng
-        self._directory_id = self._new_id()
+        self.begin_directory()
+
+    def begin_directory(self) -> None:
+        """Give the log directory a new identity."""
+        self.drawn_ids: set[uuid.UUID] = set()
+        """The ids that processes drew while they ran on this log directory, their incarnation ids among them."""
+        self.directory_id = self._new_id()
 
     def ports(self, quorum_for: Any) -> Machine:
         threads = Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s))
@@ -215,10 +221,12 @@ class SimulatedMachine:
     def _identify(self, path: Path, *, cluster_id: str, node_id: int) -> uuid.UUID:
         del cluster_id, node_id
         assert str(path) == DISK, path
-        return self._directory_id
+        return self.directory_id
 
     def _new_id(self) -> uuid.UUID:
-        return uuid.UUID(int=self._rng.getrandbits(128), version=4)
+        drawn = uuid.UUID(int=self._rng.getrandbits(128), version=4)
+        self.drawn_ids.add(drawn)
+        return drawn
 
     def lose_power(self) -> None:
         """Keep, tear or lose what was not synced."""
@@ -230,4 +238,4 @@ class SimulatedMachine:
 
     def replace_disk(self) -> None:
         self.disk = Disk(self.clock)
-        self._directory_id = self._new_id()
+        self.begin_directory()

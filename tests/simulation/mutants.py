@@ -5,7 +5,7 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 from unittest.mock import patch
 from uuid import UUID
@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 from api.kafka.flow.outgoing import OutgoingAnswers
 from broker.controller.heartbeats import Heartbeats
 from broker.errors import OutcomeUnknownError
+from broker.log_directories import LogDirectories
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Fetched, Replica
@@ -26,9 +27,10 @@ from logstore.partition_log import PartitionLog
 from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_state import ProducerState
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
+from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS
+from tests.simulation.kinds import CLOCKS, OPERATOR
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.quorum import SimulatedQuorum
@@ -309,6 +311,41 @@ def a_restart_forgets_producers() -> Iterator[None]:
 
     with patch.object(LogProducers, "begin_scan", begin):
         yield
+
+
+# ---- the operator
+
+
+@mutant("a follower deletes the records that its leader lacks", "S21", kind=OPERATOR)
+def cut_records_are_deleted() -> Iterator[None]:
+    truncate_to = PartitionLog.truncate_to
+    with patch.object(PartitionLog, "truncate_to", lambda log, offset, **_: truncate_to(log, offset)):
+        yield
+
+
+@mutant("a folder that older metadata lacks is deleted", "S21", kind=OPERATOR)
+def unknown_folders_are_deleted() -> Iterator[None]:
+    with patch.object(LogDirectories, "set_unknown_aside", LogDirectories.delete):
+        yield
+
+
+@mutant("an older copy of a directory counts because its id is right", "S22", kind=OPERATOR)
+def old_directories_are_believed() -> Iterator[None]:
+    with _never_judged(Verdict.STALE):
+        yield
+
+
+@mutant("metadata that is older than the directories serves", "S1", "S6", "S21", "S22", "L1", kind=OPERATOR)
+def old_metadata_is_believed() -> Iterator[None]:
+    with _never_judged(Verdict.AHEAD):
+        yield
+
+
+def _never_judged(verdict: Verdict) -> AbstractContextManager[Any]:
+    def believe(*of: Any) -> Verdict:
+        return Verdict.FITS if judge(*of) is verdict else judge(*of)
+
+    return patch("metadata.controller.judge", believe)
 
 
 # ---- clocks

@@ -122,9 +122,12 @@ class Nemesis:
         self.rng = Random(f"{self.cluster.seed} what {name}")
         what = fault()
         if what is not None:
-            self.fault_counts[kind] += 1
-            self.names.append(name)
-            self.log.append(f"{self.cluster.loop.time():9.4f} fault {name}: {kind} {what}")
+            self.note(name, kind, what)
+
+    def note(self, name: str, kind: str, what: str) -> None:
+        self.fault_counts[kind] += 1
+        self.names.append(name)
+        self.log.append(f"{self.cluster.loop.time():9.4f} fault {name}: {kind} {what}")
 
     # ---- directed
 

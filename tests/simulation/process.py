@@ -1,6 +1,7 @@
 """One process of a node: the real `Node` and its Kafka listeners, on a simulated machine."""
 
 import asyncio
+from contextvars import Context
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -14,6 +15,7 @@ from broker.configuration.config_values import Listener
 from broker.configuration.meta_properties import MetaProperties
 from broker.configuration.node_config import NodeConfig
 from broker.node import Node
+from kraft.errors import OtherHistoryError
 from metadata.image import Endpoint
 from tests.simulation.machine import DISK, SimulatedMachine
 from tests.simulation.quorum import SimulatedQuorum
@@ -27,6 +29,7 @@ SESSION_TIMEOUT_MS: Final = 1_000
 LAG_TIME_MAX_MS: Final = 1_500
 FETCH_WAIT_MS: Final = 200
 READY_POLL_S: Final = 0.01
+DRAIN_S: Final = 1.0
 IN_FLIGHT_BYTES_MAX: Final = 256 * 1024
 """`queued.max.request.bytes`, small enough for a few slow clients to reach it."""
 SHORT_TIMES: Final = (
@@ -72,7 +75,8 @@ class SimulatedProcess:
         self.node: Node | None = None
         self._cluster = cluster
         self.kafka: KafkaContext | None = None
-        self._is_started = False
+        self._is_started = self._is_terminated = False
+        self._listeners: list[KafkaListener] = []
         self._task = cluster.loop.create_task(
             self._run(), name=f"node {machine.address}", context=self.os_process.context
         )
@@ -89,15 +93,45 @@ class SimulatedProcess:
         over_tls = Listener("TLS", "127.0.0.1", tls_port_of(node_id))
         tls: Any = PlainTls()
         await node.start_quorum()
-        await KafkaListener(context, at, is_replication=True).start()
-        await KafkaListener(context, over_tls, is_replication=False, tls=tls).start()
+        self._listeners = [
+            KafkaListener(context, at, is_replication=True),
+            KafkaListener(context, over_tls, is_replication=False, tls=tls),
+        ]
+        for listener in self._listeners:
+            await listener.start()
         endpoint = Endpoint("127.0.0.1", port_of(node_id))
         await node.start(http=Endpoint("127.0.0.1", 1), listeners={"PLAINTEXT": endpoint})
         node.listeners_open = self._is_started = True
-        while not node.can_answer_clients:  # noqa: ASYNC110 - as the server does
+        while not node.can_answer_clients and node.failure is None:  # noqa: ASYNC110 - as the server does
             await asyncio.sleep(READY_POLL_S)  # sleeps: nothing announces it
         context.serve()
         await node.failed.wait()
+        if isinstance(node.failure, OtherHistoryError) and not self._is_terminated:
+            await self._close(node)
+            self._cluster.start_again(node_id, gives_up_journal=node.failure.gives_up_journal)
+
+    def terminate(self) -> None:
+        """SIGTERM: hand over, answer what waits, close the logs and end."""
+        if self._is_terminated:
+            return
+        self._is_terminated = True
+        stop = self._cluster.loop.create_task(self._stop(), context=self.os_process.context)
+        stop.add_done_callback(self._ended)
+
+    async def _stop(self) -> None:
+        while not self._is_started:  # noqa: ASYNC110 - the server looks at signals only after its start
+            await asyncio.sleep(READY_POLL_S)  # sleeps: nothing announces it
+        assert self.node is not None
+        if self.node.failure is None:
+            await self.node.hand_over()
+            await self._close(self.node)
+        self._cluster.loop.call_soon(self._cluster.kill, self.machine.address, context=Context())
+
+    async def _close(self, node: Node) -> None:
+        await asyncio.gather(*(listener.drain(DRAIN_S) for listener in self._listeners))
+        for listener in self._listeners:
+            await listener.stop()
+        await node.stop()
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Report a node that stopped by itself, which is a bug of the node or the simulator."""
@@ -106,7 +140,7 @@ class SimulatedProcess:
         error = task.exception() or (None if self.node is None else self.node.failure)
         if isinstance(error, OSError) and not self._is_started:
             self._cluster.could_not_start(self.machine.address)
-        elif error is not None:
+        elif error is not None and not isinstance(error, OtherHistoryError):
             self._cluster.failed(self.machine.address, error)
 
     @property

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
+from kraft.errors import NotLeader, OtherHistoryError, OutcomeUnknown, PeerUnavailable
 from kraft.quorum_config import StateMachine
 from kraft.status import QuorumStatus, RoleChange, VoterStatus
 from tests.simulation.journal import BEFORE_THE_FIRST, Entry, Journal, continues
@@ -210,7 +210,6 @@ class SimulatedQuorum:
         self.os_process = current_process()
         self.leader_id: int | None = None
         self.foreign_leader_id: int | None = None
-        self.foreign_leader_id: int | None = None
         self.term = 0
         self.last_applied = 0
         self.failure: BaseException | None = None
@@ -277,10 +276,20 @@ class SimulatedQuorum:
         """Handle a message from the leader."""
         if term < self.term:
             return
+        if not self.shares_history and self.node_id not in self._log.voters:
+            self._fail(OtherHistoryError("the voters' log does not continue what this observer has applied"))
+            return
         self._leader_contact_s = self._log.loop.time()
         self.foreign_leader_id = None if self.shares_history else leader_id
         self._become(term, leader_id if self.shares_history else None)
         self.catch_up()
+
+    def _fail(self, error: BaseException) -> None:
+        if self.failure is None:
+            self.failure = error
+            self.leader_id = None
+            for callback in self._failure_callbacks:
+                self._log.loop.call_soon(callback, error)
 
     def _become(self, term: int, leader_id: int | None) -> None:
         if (term, leader_id) == (self.term, self.leader_id):

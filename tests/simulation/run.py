@@ -114,13 +114,14 @@ def run(seed: int, *, without: frozenset[str] = frozenset(), kind: str = REPLICA
     """Run one seed of one of `KINDS`; `RunResult.found` has a violation."""
     ran, parts = RunResult(seed, kind), KINDS[kind]
     nodes_count, voters_count = parts.sizes[seed % len(parts.sizes)]
-    with simulated_cluster(seed, nodes_count=nodes_count, voters_count=voters_count) as cluster:
+    with simulated_cluster(seed, parts.cluster, nodes_count=nodes_count, voters_count=voters_count) as cluster:
         nemesis = parts.nemesis(cluster, without=without)
         events = EventLog(cluster)
         course = parts.course(cluster, nemesis)
         with events.installed():
             try:
                 cluster.loop.run_until_complete(course.run())
+                course.check_set_aside()
             except (ViolationError, Exception) as found:  # noqa: BLE001 - whatever ends a run is what it found
                 ran.found = Finding.of(found)
         ran.events = cluster.loop.callbacks_run

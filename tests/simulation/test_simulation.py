@@ -17,7 +17,7 @@ import pytest
 
 from tests.simulation.campaign import command, median_run, shrink
 from tests.simulation.hunt import MUTANTS, hunt
-from tests.simulation.kinds import CLOCKS, ONE_FAILURE, REPLICATION, TRANSACTIONS
+from tests.simulation.kinds import CLOCKS, ONE_FAILURE, OPERATOR, REPLICATION, TRANSACTIONS
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
@@ -33,6 +33,8 @@ SEEDS_AT_A_TIME = 50
 CLOCK_SEEDS = 3
 FAST_TRANSACTION_SEEDS = 3
 LONG_TRANSACTION_SEEDS = 500
+FAST_OPERATOR_SEEDS = (4, 13, 26)
+LONG_OPERATOR_SEEDS = 500
 UNMASKED = [one for one in MUTANTS if not one.is_masked]
 QUICKLY_FOUND = (
     "acknowledged_on_local_append", "min_in_sync_ignored_at_the_watermark", "a_restarted_leader_keeps_its_epoch",
@@ -83,6 +85,23 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"
     assert ran.faults["clock"] >= 10
     assert ran.acknowledged >= 1_000
+
+
+@pytest.mark.timeout(300)
+def test_no_mistake_of_an_operator_loses_a_record() -> None:
+    all_ran = [checked(seed, OPERATOR) for seed in FAST_OPERATOR_SEEDS]
+    assert sum(ran.acknowledged for ran in all_ran) >= 100
+    assert any(ran.outcomes["kraft quorum recover"] for ran in all_ran)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("first", range(0, LONG_OPERATOR_SEEDS, SEEDS_AT_A_TIME))
+def test_no_mistake_of_an_operator_loses_a_record_in_many_more_runs(first: int) -> None:
+    all_ran = [checked(seed, OPERATOR) for seed in range(first, first + SEEDS_AT_A_TIME)]
+    drawn = sum((ran.outcomes + ran.faults for ran in all_ran), Counter[str]())
+    mistakes = {"data restored", "metadata restored", "nodes restored", "folder restored", "formatted"}
+    assert mistakes | {"kraft quorum recover", "--unclean"} <= drawn.keys()
 
 
 @pytest.mark.timeout(300)
@@ -158,7 +177,9 @@ def _number(promise: str) -> tuple[int, int]:
     return "STL".index(promise[0]), int(promise[1:])
 
 
-@pytest.mark.parametrize("kind", [TRANSACTIONS, pytest.param(REPLICATION, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "kind", [TRANSACTIONS, *(pytest.param(one, marks=pytest.mark.long) for one in (REPLICATION, OPERATOR))]
+)
 def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
     """The order of sets depends on hashes, which differ between processes; no run may depend on it."""
     seed = 3

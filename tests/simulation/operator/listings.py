@@ -1,0 +1,47 @@
+"""The records on a simulated disk, read as `kraft log` reads them."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from logstore import inspection
+from logstore.set_aside import places
+from tests.logstore.simulated_storage import SimulatedStorage
+from tests.simulation.machine import DISK, Disk
+from tests.simulation.shadow import values_of
+from tests.simulation.watch import Key
+
+
+class Record(NamedTuple):
+    key: Key
+    offset: int
+    value: int
+
+
+def all_records(disk: Disk) -> set[Record]:
+    """The records of all logs, of all that is set aside, and of log directories that the operator has moved away."""
+    storage = _reader_of(disk)
+    directories = storage.list_directory("")
+    directories += [place.path for directory in directories for place in places(storage, directory)]
+    logs = (log for directory in directories for log in inspection.list_logs(storage, directory))
+    return {record for log in logs for record in _records_of(storage, log)}
+
+
+def log_records(disk: Disk, key: Key) -> list[Record]:
+    """The records in the log of one replica."""
+    storage = _reader_of(disk)
+    logs = (log for log in inspection.list_logs(storage, DISK) if (log.topic_id, log.partition) == key)
+    return [record for log in logs for record in _records_of(storage, log)]
+
+
+def _reader_of(disk: Disk) -> SimulatedStorage:
+    """The same files for another program, whose calls count for no fault of the node."""
+    storage = SimulatedStorage()
+    storage.root = disk.root
+    return storage
+
+
+def _records_of(storage: SimulatedStorage, log: inspection.InspectedLog) -> Iterator[Record]:
+    for found in inspection.iterate_folder(storage, log.folder):
+        if found.batch is not None:
+            for offset, value in enumerate(values_of(found.batch), found.batch.base_offset):
+                yield Record((log.topic_id, log.partition), offset, value)
