@@ -3,20 +3,30 @@
 Invariants: timelines follow each other without a gap; a recovery only raises epochs and producer ids.
 """
 
+from typing import Final
 from uuid import UUID
 
 from msgspec import structs
 
 from metadata.answers import AnswerWindow, Done
 from metadata.apply_result import ApplyResult
+from metadata.bounds import PRODUCER_IDS_A_BLOCK
 from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
 from metadata.delta import NOTHING, Delta
 from metadata.directory_proofs import RECOVERED_INCARNATION, RECOVERING_INCARNATION
 from metadata.image import TIMELINES_MAX, Broker, Image, Partition, Timeline, Topic
 
+SKIPPED_BLOCKS_MAX: Final = 2**20
+"""Ids stay below 2^53, which JSON's readers take exactly, for millions of controllers."""
+
 
 def begin_timeline(image: Image, index: int, command: BeginTimeline) -> ApplyResult:
-    return ApplyResult(with_timeline(image, command.timeline_id), NOTHING, Done(index=index))
+    """Also skip a random number of producer ids (S13). If all nodes come from a backup, none knows the ids that were
+    given since; their producers may still run, and a leader would take a batch of one for a retry of another.
+    """
+    skipped = command.timeline_id.int % SKIPPED_BLOCKS_MAX * PRODUCER_IDS_A_BLOCK
+    after = structs.replace(image, next_producer_id=image.next_producer_id + skipped)
+    return ApplyResult(with_timeline(after, command.timeline_id), NOTHING, Done(index=index))
 
 
 def with_timeline(image: Image, timeline_id: UUID) -> Image:

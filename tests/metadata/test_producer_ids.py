@@ -1,6 +1,9 @@
 """No two producers ever get the same id, from whichever broker (KIP-730)."""
 
+from uuid import NAMESPACE_OID, uuid5
+
 from metadata.answers import ProducerIdsAllocated
+from metadata.commands import BeginTimeline
 from metadata.requests import AllocateProducerIdsRequest
 from tests.metadata.world import World
 from wire.errors import ErrorCode
@@ -17,6 +20,16 @@ def test_blocks_never_overlap():
     assert [0, 1000, 2000, 3000] == [block.first_producer_id for block in blocks]
     assert all(isinstance(block, ProducerIdsAllocated) and 1000 == block.count for block in blocks)
     assert 4000 == world.image.next_producer_id
+
+
+def test_s13_metadata_from_a_backup_gives_other_ids_than_the_history_that_it_has_lost():
+    blocks = []
+    for timeline in ("lost", "from the backup"):
+        world = World(brokers=1)
+        world.upgrade()
+        world.propose(BeginTimeline(timeline_id=uuid5(NAMESPACE_OID, timeline)))
+        blocks += [allocate(world, 1).first_producer_id for _ in range(100)]
+    assert 200 == len(set(blocks))
 
 
 def test_a_retry_gets_the_block_of_the_first_try():
