@@ -42,7 +42,7 @@ from logstore.producer_expiry import EXPIRATION_MS, ProducerExpiry
 from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.segments.segments import Segments
 from logstore.set_aside import SET_ASIDE, expired_tails, free_path, set_aside_bytes
-from logstore.storage import Storage, parent_directory, replace_file
+from logstore.storage import TRANSIENT_ERRORS, Storage, parent_directory, replace_file
 from wire.identifiers import uuid_to_text
 
 LOCK_FILE: Final = ".lock"
@@ -360,7 +360,17 @@ class LogDirectory:
         self._remove_later(hidden)
 
     def _remove_later(self, folder: str) -> None:
-        self._flusher.submit(partial(remove_folder, self._storage, folder))
+        self._flusher.submit(partial(self._remove_hidden, folder))
+
+    def _remove_hidden(self, folder: str) -> None:
+        """In any thread. The new name is synced first, or a power cut could bring a part of the log back (S18)."""
+        try:
+            self._storage.fsync_directory(self.path)
+        except OSError as error:
+            if error.errno not in TRANSIENT_ERRORS:
+                self._flusher.post(partial(self._disk.fail, error))
+        else:
+            remove_folder(self._storage, folder)
 
     # ---- the proof (S22)
 

@@ -7,6 +7,7 @@ import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
+from random import Random
 from uuid import UUID
 
 import pytest
@@ -76,6 +77,20 @@ def test_a_deleted_log_disappears_at_once_and_its_files_in_the_background():
     owner.settle()
     assert [] == [path for path in storage.paths() if ".deleted" in path]
     assert 0 == append(fresh, [b"y"]).base_offset
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_s18_a_power_cut_in_a_deletion_brings_back_all_of_the_log_or_nothing(seed):
+    storage, config = SimulatedStorage(), LogConfig(segment_bytes=200)
+    owner = Owner(storage).open(config)
+    log = owner.log(0, config)
+    for _ in range(10):
+        append(log, [b"x" * 100])
+    owner.settle()
+    owner.directory.delete_log(TOPIC_ID, 0)
+    owner.settle()
+    storage.crash(Random(seed))
+    assert [len(read_all(log)) for log in Owner(storage).open(config).directory.logs.values()] in ([], [10])
 
 
 def test_what_a_kill_left_of_a_deletion_is_removed_at_the_next_start():
