@@ -49,6 +49,7 @@ class DirectoryState(NamedTuple):
     total_bytes: int
     usable_bytes: int
     logs: tuple[PartitionLog, ...]
+    set_aside_bytes: int = 0
 
 
 class OwnerLoop:
@@ -340,7 +341,9 @@ class LogDirectories:
         if not directory.is_offline:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
                 total_bytes, usable_bytes = self._storages[path].total_bytes(path), directory.free_bytes
-        return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, tuple(directory.logs.values()))
+        logs = tuple(directory.logs.values())
+        set_aside_bytes = sum(one.size_bytes for one in self.set_aside if one.path == f"{path}/{SET_ASIDE}")
+        return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes)
 
     def reasons(self) -> list[str]:
         """What is wrong with this broker's disks, one line each; `space` knows the full ones."""

@@ -54,7 +54,7 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
         assert [b"monday", b"tuesday", b"wednesday"] == await values(replica)
         assert [b"late"] == set_aside(alone.directories[1] / "data")
         await until(lambda: node.health().notices)
-        assert node.health().healthy
+        assert (True, True) == (node.health().healthy, node.directory_states()[0].set_aside_bytes > 0)
         with pytest.raises(RefusedError, match="nothing to recover"):
             await node.recover(dry_run=False, timeout_s=30)
         shutil.rmtree(alone.directories[1] / "data" / "set-aside")
