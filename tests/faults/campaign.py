@@ -37,6 +37,7 @@ from tests.faults.history import save
 from tests.faults.judgement import Judgement, judge
 from tests.faults.namespaces import NoNamespacesError
 from tests.faults.network_choice import Choice
+from tests.faults.operator import rounds as operator_rounds
 from tests.faults.own_namespace import bring_loopback_up
 from tests.faults.replicated_workload import ReplicatedWorkload
 from tests.faults.tally import ALL, Cycle, Tally, transaction_table
@@ -56,6 +57,8 @@ SETTINGS = (
     "offsets.retention.minutes=525600",  # longer than any jump of a clock
     *SMALL_INTERNAL_TOPICS,
 )
+SUMMARIES = {name: (kind.__doc__ or "").partition("\n")[0] for name, kind in KINDS.items()}
+SUMMARIES[operator_rounds.KIND] = operator_rounds.SUMMARY
 
 
 @dataclass(slots=True)
@@ -219,17 +222,17 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--keep", type=Path, metavar="FOLDER")
     parser.add_argument("--list", action="store_true", help="name the kinds and end")
     options = parser.parse_args()
-    options.names = options.only.split(",") if options.only else list(KINDS)
-    if unknown := set(options.names) - KINDS.keys():
-        parser.error(f"--only: there is no {', '.join(sorted(unknown))}; there are {', '.join(KINDS)}")
+    options.names = options.only.split(",") if options.only else list(SUMMARIES)
+    if unknown := set(options.names) - SUMMARIES.keys():
+        parser.error(f"--only: there is no {', '.join(sorted(unknown))}; there are {', '.join(SUMMARIES)}")
     return options
 
 
 def main() -> int:
     options = parse()
     if options.list:
-        for name, kind in KINDS.items():
-            say(f"{name:14} {(kind.__doc__ or '').partition(chr(10))[0]}")
+        for name, summary in SUMMARIES.items():
+            say(f"{name:14} {summary}")
         return 0
     bring_loopback_up()
     signal.signal(signal.SIGINT, signal.default_int_handler)  # even if the parent process ignores it
@@ -252,8 +255,7 @@ def main() -> int:
     directory.mkdir(parents=True, exist_ok=True)
     is_clean = False
     try:
-        campaign = run(options, names, seed, directory, network)
-        is_clean = not campaign.found
+        is_clean = not run_all(options, names, seed, directory, network)
     except (KeyboardInterrupt, SystemExit):
         say("interrupted: all nodes are stopped")
         is_clean = True
@@ -263,10 +265,29 @@ def main() -> int:
             shutil.rmtree(directory, ignore_errors=True)
         elif not is_clean:
             say(f"the nodes' folders, logs and histories: {directory}")
-    return int(bool(campaign.found))
+    return int(not is_clean)
 
 
-def run(options: argparse.Namespace, names: list[str], seed: int, directory: Path, network: Choice) -> Campaign:
+def run_all(
+    options: argparse.Namespace, names: list[str], seed: int, directory: Path, network: Choice
+) -> list[Violation]:
+    """Run the operator's rounds after the others, for the share of the time that one kind has."""
+    others = [name for name in names if name != operator_rounds.KIND]
+    minutes = options.minutes * len(others) / len(names) if others else 0
+    found = run(options, others, seed, directory, network, minutes=minutes).found if others else []
+    if found or others == names:
+        return found
+    campaign = operator_rounds.OperatorCampaign(seed, directory, options.nodes, say)
+    try:
+        campaign.run(options.minutes - minutes)
+    finally:
+        show_findings(campaign.counts, campaign.found)
+    return campaign.found
+
+
+def run(
+    options: argparse.Namespace, names: list[str], seed: int, directory: Path, network: Choice, *, minutes: float
+) -> Campaign:
     field = Battlefield(
         directory / "cluster",
         options.nodes,
@@ -278,7 +299,7 @@ def run(options: argparse.Namespace, names: list[str], seed: int, directory: Pat
     )
     campaign = Campaign(field, names, seed, directory, options.think_ms)
     try:
-        campaign.run(options.minutes)
+        campaign.run(minutes)
     finally:
         field.close()
         show(campaign)
@@ -297,12 +318,16 @@ def show(campaign: Campaign) -> None:
     say(f"transactions were committed and read again at most {campaign.resumed_s_max:.1f} s after a fault")
     if tally.unjudged:
         say(f"{tally.unjudged:,} requests of rounds that could not be judged as a whole are not counted above")
-    for what, count in sorted((+campaign.counts).items()):
+    show_findings(campaign.counts, campaign.found)
+
+
+def show_findings(counts: Counter[str], found: list[Violation]) -> None:
+    for what, count in sorted((+counts).items()):
         say(f"  {count} x {what}")
-    for violation in campaign.found[:VIOLATIONS_SHOWN]:
+    for violation in found[:VIOLATIONS_SHOWN]:
         say(f"FOUND {violation.name} in {violation.partition}: {violation.what}")
-    if len(campaign.found) > VIOLATIONS_SHOWN:
-        say(f"... and {len(campaign.found) - VIOLATIONS_SHOWN} more")
+    if len(found) > VIOLATIONS_SHOWN:
+        say(f"... and {len(found) - VIOLATIONS_SHOWN} more")
 
 
 def leave(code: int) -> None:

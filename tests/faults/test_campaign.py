@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.fault_kinds import KINDS
+from tests.faults.campaign import SUMMARIES
 from tests.faults.transactions.workload import CLIENTS
 
 PROJECT = Path(__file__).resolve().parents[2]
@@ -25,12 +25,12 @@ def run(*arguments: str, timeout_s: float = 60) -> subprocess.CompletedProcess[s
 
 def test_every_kind_is_listed_with_what_it_does():
     listed = run("--list").stdout.splitlines()
-    assert list(KINDS) == [line.split()[0] for line in listed]
+    assert list(SUMMARIES) == [line.split()[0] for line in listed]
 
 
 def test_the_page_names_every_kind():
     page = (PROJECT / "tests" / "faults" / "README.md").read_text(encoding="utf-8")
-    assert [] == [name for name in KINDS if f"`{name}`" not in page]
+    assert [] == [name for name in SUMMARIES if f"`{name}`" not in page]
 
 
 def test_a_kind_that_does_not_exist_is_refused_with_those_that_do():
