@@ -1,0 +1,223 @@
+"""The recipes of docs/operations.md, typed into a shell as they stand there, on real nodes."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import confluent_kafka
+import pytest
+
+from tests.faults.harness import KRAFT, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"
+
+
+def section(heading: str) -> str:
+    return re.split(r"\n##+ ", re.split(rf"(?m)^##+ {re.escape(heading)}$", PAGE.read_text())[1])[0]
+
+
+def recipe(heading: str, number: int = 0) -> str:
+    return re.findall(r"(?ms)^```sh\n(.*?)^```$", section(heading))[number]
+
+
+def quoted(heading: str, beginning: str) -> str:
+    """The command in the section's text that begins so."""
+    return re.search(rf"`({beginning}[^`]*)`", section(heading).replace("\n", " "))[1]
+
+
+def day(name: str) -> list[str]:
+    return [f"{name}-{number}" for number in range(1, 31)]
+
+
+class Shell:
+    """The operator's terminal, who answers yes to every question."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._environment = {name: text for name, text in os.environ.items() if not name.startswith(("KRAFT", "KAFKA"))}
+        (folder / "bin").mkdir()
+        (folder / "bin/kraft").write_text(f'#!/bin/sh\nexec {KRAFT} --yes "$@"\n')
+        (folder / "bin/kraft").chmod(0o755)
+        self._environment["PATH"] = f"{folder}/bin:{os.environ['PATH']}"
+
+    def __call__(self, *lines: str, may_fail: bool = False) -> str:
+        """Run the lines; returns their stdout. What they leave in the background is ended."""
+        script = "\n".join(f"{{ {line.strip()}\n}}; [ $? = 0 ]" for line in lines)  # -e alone misses `a && b`
+        out, err = self.folder / "stdout", self.folder / "stderr"
+        with out.open("w") as stdout, err.open("w") as stderr:
+            shell = subprocess.Popen(
+                ["bash", "-e", "-o", "pipefail", "-c", script],
+                cwd=self.folder, env=self._environment, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr,
+                process_group=0,
+            )  # fmt: skip
+        try:
+            shell.wait(200)
+        finally:
+            subprocess.run(["bash", "-c", f"kill -9 -- -{shell.pid}"], capture_output=True, check=False)
+        assert may_fail or shell.returncode == 0, f"{lines}\n{out.read_text()[-2000:]}\n{err.read_text()[-3000:]}"
+        return out.read_text()
+
+    def write(self, topic: str, name: str, options: str = "") -> None:
+        self(f"seq -f '{name}-%g' 30 | kraft produce {topic} {options}")
+
+    def read(self, topic: str) -> list[str]:
+        return sorted(self(f"kraft consume {topic} --from-beginning").split())
+
+    def await_status(self, words: str = "All well") -> None:
+        try:
+            wait_until(lambda: words in self("kraft status", may_fail=True), f"status says {words}", timeout_s=90)
+        except AssertionError as error:
+            error.add_note((self.folder / "stdout").read_text())
+            raise
+
+    def begin(self, nodes: int, *creations: str) -> None:
+        """A cluster with a backup of Monday's records in `orders`, and Tuesday's since."""
+        self(f"kraft up -n {nodes} --any-port", "kraft topic create orders -p 3", *creations)
+        self.write("orders", "monday")
+        self(recipe("Back up"))
+        self.write("orders", "tuesday")
+
+    def expect(self, *days: str, topic: str = "orders") -> None:
+        """The cluster gets well, takes writes in each partition, and serves exactly these days' records."""
+        self.await_status()
+        assert sorted(record for name in days for record in day(name)) == self.read(topic)
+        self(*(f"kraft produce {topic} -p {partition} later" for partition in range(3)))
+        assert 3 == self.read(topic).count("later")
+
+
+@pytest.fixture
+def shell(tmp_path):
+    shell = Shell(tmp_path)
+    yield shell
+    shell("kraft down", may_fail=True)
+
+
+def test_a_killed_node_comes_back_and_leads_again(shell):
+    shell.begin(3)
+    os.kill(int((shell.folder / "kraft-data/node-2/pid").read_text().split()[0]), signal.SIGKILL)
+    shell.await_status("under-replicated")
+    shell(quoted("A node is killed", "kraft up"))
+    shell.expect("monday", "tuesday")
+    shell(quoted("A node is killed", "kraft partition transfer-leader"))
+    assert {1, 2, 3} == {row["leader_id"] for row in json.loads(shell("kraft partition list --format json"))}
+
+
+def open_transaction(shell):
+    """One node with Monday's records behind an open transaction; returns its producer."""
+    kafka = json.loads(shell("kraft up --any-port --format json"))["nodes"][0]["kafka"]
+    shell("kraft topic create orders -p 3")
+    producer = confluent_kafka.Producer({"bootstrap.servers": kafka, "transactional.id": "ID", "log_level": 0})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("orders", b"open", partition=0)
+    assert 0 == producer.flush(30)
+    shell.write("orders", "monday", "-p 0")
+    return producer
+
+
+def test_readers_go_on_after_the_abort_of_a_dead_producers_transaction(shell):
+    _producer = open_transaction(shell)
+    assert "ID" in shell(quoted("A transaction hangs", "kraft transaction list --open")).splitlines()[1]
+    shell(quoted("A transaction hangs", "kraft transaction abort ID"))
+    wait_until(lambda: shell.read("orders"), "the abort marker is written")
+    shell.expect("monday")
+    assert sorted(day("monday")) == sorted(
+        {json.loads(line)["value"] for line in shell("kraft log export orders").splitlines()} - {"later"}
+    )
+
+
+def test_a_transaction_that_its_coordinator_has_lost_is_aborted_by_hand(shell):
+    _producer = open_transaction(shell)
+    shell("kraft down", "rm -r kraft-data/node-1/data/__transaction_state-*", recipe("A lost log directory"))
+    hanging = quoted("A transaction hangs", "kraft transaction list --hanging")
+    wait_until(lambda: "orphaned" in shell(hanging, may_fail=True), "it is reported", timeout_s=120)
+    producer_id = re.search(r"--producer-id \d+", shell(f"{hanging} 2>&1", may_fail=True))[0]
+    shell(quoted("A transaction hangs", "kraft transaction abort --partition").replace("--producer-id 7", producer_id))
+    shell.expect("monday")
+
+
+def test_the_last_log_directory_is_lost(shell):
+    shell.begin(1)
+    shell("kraft down", "rm -r kraft-data/node-1/data/*", recipe("A lost log directory"))
+    shell.expect()
+
+
+@pytest.mark.parametrize("loss", ["rm -r kraft-data/node-3/metadata", "rm -r kraft-data/node-3/{data,meta*}"])
+def test_one_voter_loses_its_metadata(shell, loss):
+    shell.begin(3)
+    shell("kraft down --node 3", loss, recipe("A lost metadata directory"))
+    shell.expect("monday", "tuesday")
+
+
+def test_without_any_metadata_the_records_are_copied_into_a_new_cluster(shell):
+    shell.begin(3)
+    shell("kraft down", "rm -r kraft-data/node-*/metadata", "mv kraft-data old", "kraft up --any-port")
+    shell(
+        "kraft topic create orders -p 3", "kraft log export orders --data-dir old | kraft produce orders --input ndjson"
+    )
+    shell.expect("monday", "tuesday")
+
+
+def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_writes(shell):
+    shell("kraft up -n 2 --any-port", "kraft topic create access -p 3 -r 1", "kraft partition move access --to 2")
+    shell("seq 100 | kraft produce access -p 2", recipe("Back up"))
+    shell.write("access", "tuesday", "-p 2")
+    (segment,) = shell.folder.glob("kraft-data/node-2/data/access-2.*/*.log")
+    with segment.open("r+b") as file:
+        file.seek(100)
+        file.write(b"damage")
+    assert "DAMAGED" in shell("kraft log verify access", may_fail=True)
+    shell(recipe("Damage on disk"))
+    shell.await_status()
+    shell(
+        f"({quoted('Damage on disk', 'kraft log export')} || [ $? = 1 ]) | {quoted('Damage on disk', 'kraft produce')}"
+    )
+    assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
+
+
+def test_everything_is_restored(shell):
+    shell.begin(3)
+    shell(recipe("Restore everything"))
+    shell.expect("monday")
+
+
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_one_nodes_data_is_restored(shell, is_snapshot):
+    shell.begin(3, "kraft topic create single -p 3 -r 1", "seq -f 'monday-%g' 30 | kraft produce single")
+    if is_snapshot:
+        pid = (shell.folder / "kraft-data/node-3/pid").read_text().split()[0]
+        shutil.rmtree(shell.folder / "kraft-data.backup/node-3")
+        shell(f"kill -STOP {pid}", "cp -a kraft-data/node-3 kraft-data.backup || true", f"kill -CONT {pid}")
+        shell("kraft down --node 3", "kraft up")
+    shell.write("orders", "wednesday")
+    shell(recipe("Restore one node's data"))
+    shell.expect("monday", "tuesday", "wednesday")
+    shell.expect("monday", topic="single")
+
+
+def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
+    shell("kraft up --any-port", "kraft topic create old -p 3", recipe("Back up"), "kraft topic create orders -p 3")
+    shell.write("old", "tuesday")
+    shell.write("orders", "tuesday", "-k key -H name=value")
+    shell("printf 'gone:-\\n\\377:\\376\\n' | kraft produce orders -K : --null-marker -")
+    consume = "kraft consume orders --from-beginning --format ndjson"
+    before = sorted(shell(consume).splitlines())
+    shell("kraft down", "rm -r kraft-data/node-1/metadata", recipe("Restore metadata"))
+    shell.expect("tuesday", topic="old")
+    shell.await_status("set aside")
+    assert "set-aside" in shell("kraft topic create orders -p 3", recipe("Records are set aside"))
+    assert before == sorted(shell(consume).splitlines())
+    shell(recipe("Records are set aside", 1))
+    wait_until(lambda: "set aside" not in shell("kraft status"), "the notice ends", timeout_s=90)
+
+
+def test_two_of_three_machines_are_restored(shell):
+    shell.begin(3)
+    shell(recipe("Restore two of three machines"))
+    shell.expect("monday", "tuesday")

@@ -1,0 +1,192 @@
+"""Directories from another moment or history cost no record (S21, S22), also with the last release's formats."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from cli.local.ports import free_ports
+from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.operator import advice, backups, checker
+from tests.faults.operator.rounds import OperatorCampaign
+from tests.faults.operator.story import SETTINGS, Story
+from tests.faults.test_rolling_upgrade import unpack
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(500)]
+
+RELEASE_OF_VERSION_3 = "36f1a8e"
+VERSIONS = pytest.mark.parametrize("version", [3, 4])
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    return unpack(RELEASE_OF_VERSION_3, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture
+def begin(form, request, monkeypatch):
+    """`begin(nodes, version)`: a story with records; the last release forms a cluster of version 3."""
+
+    def begin(nodes: int, version: int = 4, *, upgrades: bool = True) -> Story:
+        with monkeypatch.context() as patch:
+            if version == 3:
+                patch.setenv("PYTHONPATH", request.getfixturevalue("release"))
+            story = Story(form(nodes, *SETTINGS))
+        story.create("old", replicas=nodes)
+        story.write()
+        if version == 3 and upgrades:
+            install(story, None)
+        assert version <= story.nodes[0].ask("/v3/clusters/-/metadata-version")["version"]
+        return story
+
+    return begin
+
+
+def install(story: Story, release: str | None) -> None:
+    """Restart all nodes with that release, or with this one."""
+    backups.stop(*story.nodes)
+    for node in story.nodes:
+        node.environment = {} if release is None else {"PYTHONPATH": release}
+    story.start()
+
+
+def back_up_and_go_on(story: Story) -> dict[int, Path]:
+    backups.stop(*story.nodes)
+    copies = story.copy(story.nodes)
+    story.start()
+    story.create("new", replicas=len(story.nodes))
+    story.write()
+    return copies
+
+
+def unserved_topics(story: Story) -> set[str]:
+    return {record.partition("-")[0] for record in story.evidence.before - story.evidence.served}
+
+
+def has_set_aside(cluster: Cluster) -> bool:
+    return any(cluster.directory.glob("node-*/data/set-aside/*/*"))
+
+
+@VERSIONS
+@pytest.mark.parametrize(("victim", "others_run"), [(1, False), (3, False), (3, True)])
+def test_one_nodes_older_data_never_leads(begin, version, victim, others_run):
+    story = begin(3, version)
+    copies, node = back_up_and_go_on(story), story.cluster[victim]
+    backups.stop(*(other for other in story.nodes if other is not node and not others_run), node)
+    backups.put_back(node, copies[victim], "data")
+    story.note_step()
+    story.start()
+    assert [] == story.judge(must_serve_all=True)
+    assert ({}, False) == (story.operator.steps, has_set_aside(story.cluster))
+
+
+@VERSIONS
+@pytest.mark.parametrize("order", ["together", "survivor first", "survivor last"])
+def test_two_restored_machines_leave_the_survivor_its_records(begin, version, order):
+    story = begin(3, version)
+    copies, (*restored, survivor) = back_up_and_go_on(story), story.nodes
+    backups.stop(*story.nodes)
+    for node in restored:
+        backups.put_back(node, copies[node.node_id], "data", "metadata")
+    story.note_step()
+    if order == "survivor first":
+        survivor.start()
+        wait_until(lambda: advice.reasons_of(survivor) != ["no answer"], "the survivor runs")
+    if order == "survivor last":
+        for node in restored:
+            node.start()
+        for node in restored:
+            node.wait_ready()
+    story.start()
+    assert [] == story.judge()
+    assert unserved_topics(story) <= {"new"}, "the longest log leads"
+
+
+@VERSIONS
+def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, request):
+    story = begin(1, version)
+    copies, (node,) = back_up_and_go_on(story), story.nodes
+    backups.stop(node)
+    backups.put_back(node, copies[1], "metadata")
+    story.note_step()
+    with story.writing():
+        story.start()
+    assert [] == story.judge()
+    assert ({"kraft quorum recover": 1}, {"new"}) == (story.operator.steps, unserved_topics(story))
+    if version == 3:
+        install(story, request.getfixturevalue("release"))
+        story.write()
+        assert story.evidence.served < checker.served_records(story.cluster), "the last release still opens it"
+
+
+@VERSIONS
+def test_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin, version, tmp_path):
+    story = begin(1, version)
+    voter, folder = story.nodes[0], tmp_path / "node-2"
+    folder.mkdir()
+    http, kafka, peer = free_ports(3)
+    broker = story.cluster.nodes[2] = Node(2, folder, http, 0)
+    listeners = f"http.listeners=http://127.0.0.1:{http}", f"listeners=PLAINTEXT://127.0.0.1:{kafka}"
+    settings = ["node.id=2", "node.directory=.", "log.dirs=data", f"peer.listeners=127.0.0.1:{peer}", *listeners]
+    broker.join(f"127.0.0.1:{voter.port}", settings)
+    broker.wait_ready()
+    story.create("pay", replicas=2)
+    story.write()
+    records = checker.listed_records(broker)
+    backups.stop(voter)
+    backups.wipe(voter)
+    voter.start("--format")
+
+    def has_noticed() -> bool:
+        return not broker.is_running() or (voter.is_running() and bool(advice.reasons_of(broker)) and voter.is_ready())
+
+    wait_until(has_noticed, "the broker finds another history", timeout_s=60)
+    backups.stop(broker)
+    broker.start()
+    wait_until(
+        lambda: not broker.is_running() or re.search("regist|histor", " ".join(advice.reasons_of(broker))), "why"
+    )
+    assert not broker.is_ready()
+    assert records
+    assert (records, []) == (checker.listed_records(broker), list(checker.crashes(story.nodes)))
+
+
+@VERSIONS
+@pytest.mark.parametrize("line", ["", r"controller.quorum.voters=\1"], ids=["removed", "only itself"])
+def test_a_voter_with_other_voters_in_its_file_ends_before_it_writes(begin, version, line):
+    story = begin(3, version)
+    node = story.cluster[3]
+    backups.stop(node)
+    story.note_step()
+    good = node.config_file.read_text()
+    node.config_file.write_text(re.sub(r"(?m)^controller.quorum.voters=.*,(3@.*)$", line, good))
+
+    def files() -> dict[Path, bytes]:
+        paths = [*node.directory.glob("metadata/*"), *node.directory.glob("data/**/*")]
+        return {path: path.read_bytes() for path in paths if path.is_file() and "lock" not in path.name}
+
+    before = files()
+    node.start()
+    assert (2, True) == (node.exit_code(), "controller.quorum.voters" in node.log_tail())
+    assert before == files()
+    node.config_file.write_text(good)
+    story.start()
+    assert [] == story.judge(must_serve_all=True)
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_an_upgrade_a_roll_back_and_another_upgrade_need_no_operator(begin, release, nodes):
+    story = begin(nodes, 3, upgrades=False)
+    story.create("single", replicas=1)
+    for installed in (None, release, None):
+        story.write()
+        install(story, installed)
+    story.note_step()
+    assert [] == story.judge(must_serve_all=True)
+    assert ({}, False) == (story.operator.steps, has_set_aside(story.cluster))
+
+
+def test_a_round_of_the_campaign_finds_nothing(tmp_path):
+    campaign = OperatorCampaign(1, tmp_path, 3, print)
+    campaign.run(0)
+    assert ([], 1) == (campaign.found, campaign.counts["rounds judged"])
