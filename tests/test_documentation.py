@@ -182,7 +182,7 @@ def drop_group_options(group, words):
 
 def without_shell(text):
     """`kraft a < file > out 2>&1` is `kraft a`."""
-    return re.split(r"\s(?:<|>|2>)", text)[0]
+    return re.split(r"\s(?:<|>|2>|&$)", text)[0]
 
 
 def test_every_command_and_option_that_is_named_exists():
