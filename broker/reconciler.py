@@ -64,6 +64,8 @@ class Reconciler:
         self._broker_id = broker_id
         self._fetchers = fetchers
         self._proofs = directories.proofs
+        self._irreplaceable: set[tuple[UUID, int]] = set()
+        """Damaged logs whose partition had no complete replica left: its next leader may lack their records."""
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
         self.topic_defaults = topic_defaults
@@ -288,6 +290,8 @@ class Reconciler:
             replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
             return
         replica.resign()
+        if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
+            self._irreplaceable.add(replica.key)
         if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, state):
             self._fetchers.follow(replica, state, leader)
         else:
@@ -314,13 +318,16 @@ class Reconciler:
         self._log.warning("damaged replica starts empty", log=log.name, damaged_from=log.damaged_from)
         self._fetchers.unfollow(replica.key)  # S11: a fetch in flight is not for the empty log
         try:
-            if is_doubted and log.size_bytes:
+            if (is_doubted or replica.key in self._irreplaceable) and log.size_bytes:  # S21
                 replica.truncate_to(log.log_start_offset, may_be_committed=True)
+            elif log.damaged_from == log.log_end_offset and log.size_bytes:
+                replica.keep_as_tail()  # it may be from a backup, and the leader may turn out to be empty
             replica.truncate_fully_and_start_at(log.log_start_offset)
         except (OSError, RefusedError) as error:
             self._retry_later(replica.key, error)
             return False
         self._proofs.settle(replica.key)
+        self._irreplaceable.discard(replica.key)
         return log.damaged_from is None
 
     def _is_compared(self, replica: Replica, state: Partition) -> bool:

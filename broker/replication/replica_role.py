@@ -221,6 +221,10 @@ class ReplicaRole:
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
         self._context.on_set_aside()
 
+    def keep_as_tail(self) -> None:
+        """As a follower that will copy its log again: move all records to the cut tails (S21)."""
+        self.log.truncate_to(self.log.log_start_offset, place=tail_place(self._context.clock.wall_ms()))
+
     def truncate_fully_and_start_at(self, offset: int) -> None:
         """As a follower: delete all records, which are damaged or beyond retention, and start at `offset`."""
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))

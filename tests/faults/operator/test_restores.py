@@ -1,6 +1,7 @@
 """Directories from another moment or history cost no record (S21, S22), also with the last release's formats."""
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -172,6 +173,19 @@ def test_a_voter_with_other_voters_in_its_file_ends_before_it_writes(begin, vers
     node.config_file.write_text(good)
     story.start()
     assert [] == story.judge(must_serve_all=True)
+
+
+def test_a_damaged_replica_keeps_what_an_unclean_leader_lacks(begin):
+    story = begin(3)
+    copies, (restored, *emptied) = back_up_and_go_on(story), story.nodes
+    backups.stop(*story.nodes)
+    backups.put_back(restored, copies[1], *(f"data/{folder.name}" for folder in copies[1].glob("data/old-*")))
+    for node in emptied:
+        shutil.rmtree(node.directory / "data")
+        (node.directory / "data").mkdir()
+    story.note_step()
+    story.start()
+    assert [] == story.judge()
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
