@@ -31,6 +31,10 @@ READ_BYTES: Final = 1 << 20
 class PartitionClient(Client):
     cluster: "OperatedCluster"
 
+    async def rest(self, seconds: float = RETRY_S) -> None:
+        """As long while a condition is overdue, which may wait for this client's retries."""
+        await super().rest(seconds * self.cluster.haste)
+
     def node_for(self, key: Key) -> int:
         """The partition's leader, or sometimes another node, which may lead in another history."""
         state = self.cluster.watch.image.partition(*key)
