@@ -57,10 +57,11 @@ def _clusters() -> list[Route]:
             needs=ALTER_CLUSTER,
             name="recoverKraftQuorum",
             summary="Go on with metadata that is older than the log directories.",
-            about="Only while health asks for it, else 409. Folders that the metadata lacks are set aside.",
+            about="Only while health asks for it. Folders that the metadata lacks are set aside.",
             body=recovery.RecoveryRequest,
             example={"dry_run": True},
             answers={200: recovery.RecoveryData},
+            errors={409: "no running node has newer log directories than the metadata"},
         ),
         Route(
             "GET",

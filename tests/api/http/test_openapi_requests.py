@@ -34,11 +34,11 @@ MOVES = [
 """Leaders change, and what is under way then may have to be sent again (503)."""
 CLOSING = ["updateKraftQuotas", "updateKraftAccessControl"]
 """After these, most requests may be refused."""
-REFUSED = {"deleteKafkaBroker": 400} | dict.fromkeys(
+REFUSED = {"deleteKafkaBroker": 400, "recoverKraftQuorum": 409} | dict.fromkeys(
     ("getKafkaReassignment", "deleteKafkaReassignment", "getKraftRecordSchema"), 404
 )
-"""Only a broker that has stopped for good can be deleted; a small partition has moved before one can look; and the
-nodes know no schema registry."""
+"""Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
+has moved before one can look; and the nodes know no schema registry."""
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}
