@@ -47,7 +47,7 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader
-        handover = three.nodes[leader]._handover
+        handover = three.nodes[leader].handover
         handover._admin = refuse
         await handover.relieve()
         assert 1 == await three.send(topic_id, b"b")
@@ -61,7 +61,7 @@ async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resi
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader
         replica, resigning = await three.replica(leader, topic_id), asyncio.Event()
-        handover = three.nodes[leader]._handover
+        handover = three.nodes[leader].handover
         handover._reconciler.wait_until_idle = resigning.wait
 
         async def elect(_request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
