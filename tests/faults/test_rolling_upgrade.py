@@ -134,7 +134,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
         assert 1 == ask(one, "GET", "/metadata-version")["version"]
         cluster.kraft("cluster", "upgrade")
         for node in cluster.nodes.values():
-            wait_until(lambda node=node: 3 == ask(node, "GET", "/metadata-version")["version"], "every node knows it")
+            wait_until(lambda node=node: 4 == ask(node, "GET", "/metadata-version")["version"], "every node knows it")
         upgrade.restart(cluster.quorum_leader())
 
         password = tmp_path / "password"
