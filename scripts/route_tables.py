@@ -1,4 +1,4 @@
-"""Fills the manual's tables of routes from their declarations; `scripts/check --fix` runs it.
+"""Fills the tables of docs/routes.md from the declarations of the routes; `scripts/check --fix` runs it.
 
 Which rows a table has, and in which order, the page says by their first cell, the method and the path. The rest of a
 row is made here.
@@ -13,8 +13,7 @@ from api.http.routes import routes
 from api.http.routing.path_templates import CLUSTER, GROUP, INSTANCE, PARTITION, TOPIC
 from api.http.routing.route import Route
 
-DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
-PAGES: Final = tuple(DOCS / f"{name}.md" for name in ("routes", "groups", "access-control", "quotas", "streams"))
+PAGE: Final = Path(__file__).resolve().parent.parent / "docs" / "routes.md"
 BEGINNINGS: Final = {"C": CLUSTER, "T": TOPIC, "P": PARTITION, "G": GROUP, "I": INSTANCE, "": ""}
 """What the letters stand for with which a path may begin."""
 ROW: Final = re.compile(r"\| `(?P<method>GET|POST|PUT|PATCH|DELETE) (?P<letter>[CTPGI]?)(?P<path>/[^`]*)?` \|")
@@ -49,5 +48,4 @@ def _meaning(route: Route) -> str:
 
 
 if __name__ == "__main__":
-    for path in PAGES:
-        path.write_text(filled(path), encoding="utf-8")
+    PAGE.write_text(filled(PAGE), encoding="utf-8")

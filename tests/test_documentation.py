@@ -24,7 +24,7 @@ PAGE_LINES_MAX = 200
 CONFIGURATION = (ROOT / "docs" / "configuration.md").read_text()
 TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
 HTTP = (ROOT / "docs" / "http.md").read_text()
-GROUPS = (ROOT / "docs" / "groups.md").read_text()
+GROUPS = (ROOT / "docs" / "http-groups.md").read_text()
 KAFKA = (ROOT / "docs" / "kafka.md").read_text()
 ARCHITECTURE = ROOT / "ARCHITECTURE.md"
 
@@ -75,11 +75,11 @@ def served_routes():
 def test_the_tables_list_every_route_once_and_say_what_is_declared():
     from scripts import route_tables  # noqa: PLC0415 - as above
 
-    listed = [route for page in route_tables.PAGES for route in route_tables.routes_in(page)]
+    listed = route_tables.routes_in(route_tables.PAGE)
     parts_of_the_console = {route for route in served_routes() if route.startswith("GET /console/")}
     assert sorted(served_routes() - parts_of_the_console) == sorted(listed), "add or remove a row | `GET C/path` | |"
-    for page in route_tables.PAGES:
-        assert route_tables.filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables"
+    page = route_tables.PAGE
+    assert route_tables.filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables"
 
 
 def test_every_address_in_an_example_is_a_route():
@@ -212,7 +212,8 @@ def test_every_command_and_option_that_is_named_exists():
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_a_page_is_short_enough_to_be_read(page):
-    lines = page.read_text().count("\n")
+    """The rows of routes do not count: they are generated, and a reader looks one up."""
+    lines = sum(not re.match(r"\| `(GET|POST|PUT|PATCH|DELETE) ", line) for line in page.read_text().splitlines())
     assert lines <= PAGE_LINES_MAX, f"{page.name} has {lines} lines"
 
 
