@@ -1,4 +1,4 @@
-"""An operator who does only what the nodes and docs/operations.md advise, until the cluster is well.
+"""An operator who does only what the nodes and the manual advise, until the cluster is well.
 
 The advice is read from the last words of a node that has ended, and from the reasons of readiness and health.
 """

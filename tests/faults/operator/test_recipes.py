@@ -1,4 +1,4 @@
-"""The recipes of docs/operations.md, typed into a shell as they stand there, on real nodes."""
+"""The recipes of docs/operations.md and docs/backup.md, typed into a shell as they stand there, on real nodes."""
 
 import json
 import os
@@ -15,11 +15,12 @@ from tests.faults.harness import KRAFT, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+PAGES = (DOCS / "operations.md").read_text() + (DOCS / "backup.md").read_text()
 
 
 def section(heading: str) -> str:
-    return re.split(r"\n##+ ", re.split(rf"(?m)^##+ {re.escape(heading)}$", PAGE.read_text())[1])[0]
+    return re.split(r"\n#+ ", re.split(rf"(?m)^##+ {re.escape(heading)}$", PAGES)[1])[0]
 
 
 def recipe(heading: str, number: int = 0) -> str:
