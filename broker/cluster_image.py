@@ -12,7 +12,7 @@ from broker.configuration.config_values import ConfigError
 from broker.errors import ForeignMetadataError
 from kraft.errors import OtherHistoryError
 from metadata import codec
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.delta import Delta
 from metadata.directory_proofs import has_passed, position_of
 from metadata.image import Image

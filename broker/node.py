@@ -66,10 +66,10 @@ from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
 from metadata.access.access_state import AccessControl
 from metadata.answers import AdminAnswer, HeartbeatAnswer
-from metadata.controller import Controller
-from metadata.elections import next_leader
+from metadata.deciding.controller import Controller
+from metadata.deciding.elections import next_leader
+from metadata.deciding.recovery_plan import RecoveryReport
 from metadata.image import Broker, CommandId, Endpoint, Image, Topic
-from metadata.recovery_plan import RecoveryReport
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
 

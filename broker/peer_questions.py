@@ -14,7 +14,7 @@ from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum
 from metadata import bounds
 from metadata.answers import OutcomeUnknownAnswer, Refused
-from metadata.recovery_plan import NodeLogs, RecoveryReport
+from metadata.deciding.recovery_plan import NodeLogs, RecoveryReport
 from wire.errors import ErrorCode, RefusedError
 
 FORMAT: Final = b"\x02"

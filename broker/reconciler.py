@@ -26,9 +26,9 @@ from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
 from metadata import topic_configs
 from metadata.broker_settings import dynamic_topic_defaults
+from metadata.deciding.elections import next_leader
 from metadata.delta import Delta
 from metadata.directory_proofs import is_ended_by_recovery
-from metadata.elections import next_leader
 from metadata.image import Image, Partition, Topic
 from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError

@@ -1,7 +1,7 @@
 """`kraft quorum recover`, and this node's answers to the questions of `peer_questions.py` (S22).
 
 Any node takes the command, registered or not, and passes it to the controller. That one asks all connected nodes for
-their logs, and commits the plan of `metadata/recovery_plan.py`. An interrupted recovery can be repeated, since the
+their logs, and commits the plan of `metadata/deciding/recovery_plan.py`. An interrupted recovery can be repeated, since the
 cluster is held until its last command.
 """
 
@@ -25,8 +25,8 @@ from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.quorum import MetadataQuorum
 from logstore.partition_log import PartitionLog
 from metadata.answers import OutcomeUnknownAnswer, Refused
+from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
 from metadata.image import Image
-from metadata.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
 from wire.errors import ErrorCode, RefusedError
 
 LIST_TIMEOUT_S: Final = 10.0

@@ -1,8 +1,8 @@
-"""Converts a node's configuration to the settings of `metadata.controller` (pure)."""
+"""Converts a node's configuration to the settings of `metadata.deciding.controller` (pure)."""
 
 from broker.configuration.node_config import NodeConfig
-from metadata.controller import ControllerSettings
-from metadata.decision_context import TopicPolicy
+from metadata.deciding.controller import ControllerSettings
+from metadata.deciding.decision_context import TopicPolicy
 
 
 def controller_settings_of(config: NodeConfig) -> ControllerSettings:

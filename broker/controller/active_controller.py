@@ -1,4 +1,4 @@
-"""Runs the controller: the pure `metadata.controller` decides, this driver proposes to the quorum.
+"""Runs the controller: the pure `metadata.deciding.controller` decides, this driver proposes to the quorum.
 
 The controller is active from a `barrier()` after this node becomes the quorum's leader until it loses the leadership.
 Outside of that it refuses all requests (`NotControllerAnswer`: nothing was proposed). Decisions are made on the
@@ -21,10 +21,10 @@ from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, PartitionsChanged, Refused
 from metadata.commands import BeginTimeline, ChangePartitions, Proposal
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
+from metadata.deciding.recovery_plan import RecoveryPlan
 from metadata.delta import Delta
 from metadata.image import Image
-from metadata.recovery_plan import RecoveryPlan
 from metadata.requests import (
     AdminRequest,
     AllocateProducerIdsRequest,

@@ -15,7 +15,7 @@ from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, FullDisk, HangingTransactions, SetAsideRecords
-from metadata.hold import hold_reason
+from metadata.deciding.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 LASTING_MS: Final = 2_000

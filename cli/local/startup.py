@@ -17,7 +17,7 @@ from cli.local.ports import holder_of, is_free
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import nodes_text
-from metadata.hold import RECOVER_COMMAND
+from metadata.deciding.hold import RECOVER_COMMAND
 
 if TYPE_CHECKING:
     from subprocess import Popen

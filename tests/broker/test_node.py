@@ -11,7 +11,7 @@ from broker.node import Node
 from logstore.storage import PosixStorage
 from metadata import codec
 from metadata.answers import Done, Refused
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from metadata.requests import (
     AlterConfigsRequest,
     ConfigChange,

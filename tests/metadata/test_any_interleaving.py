@@ -12,9 +12,9 @@ from metadata import codec
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.answers import ProducerIdsAllocated
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions, Command, Proposal
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from metadata.delta import Delta
 from metadata.image import ACCESS_METADATA_VERSION, CommandId, Endpoint, Image, Partition
 from metadata.requests import (

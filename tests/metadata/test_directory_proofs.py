@@ -4,11 +4,11 @@ import pytest
 from msgspec import structs
 
 from metadata.answers import DirectoriesJudged
+from metadata.applying.history_entries import with_timeline
 from metadata.commands import BeginTimeline, Proposal
+from metadata.deciding.recovery_plan import EPOCH_STEP, PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
 from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
-from metadata.history_entries import with_timeline
 from metadata.image import TIMELINES_MAX
-from metadata.recovery_plan import EPOCH_STEP, PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
 from metadata.requests import CreateTopicRequest, RegistrationRequest
 from metadata.verdicts import Verdict
 from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from metadata.commands import ChangePartitions, PartitionChange
-from metadata.elections import TopicRules, next_state
+from metadata.deciding.elections import TopicRules, next_state
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreateTopicRequest, LostReplicasRequest
 from tests.metadata.world import World, outcome
 from wire.errors import ErrorCode

@@ -5,8 +5,8 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
+from metadata.deciding.placement import in_turns, spread
 from metadata.locations import Location, spread_of
-from metadata.placement import in_turns, spread
 
 
 def apart(brokers, racks=None):

@@ -9,9 +9,10 @@ import random
 
 import pytest
 
-from metadata import broker_entries, elections, topic_entries
+from metadata.applying import broker_entries, topic_entries
 from metadata.commands import Proposal
-from metadata.controller import Controller
+from metadata.deciding import elections
+from metadata.deciding.controller import Controller
 from metadata.image import Partition
 from metadata.requests import (
     AlterConfigsRequest,

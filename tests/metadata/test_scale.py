@@ -5,7 +5,7 @@ only a cost of another order fails here. Processor time, whatever else the machi
 import time
 
 from metadata import codec
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.requests import CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 

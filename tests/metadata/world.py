@@ -8,10 +8,10 @@ from broker.configuration.config import load_config
 from broker.configuration.controller_settings import controller_settings_of
 from metadata import codec
 from metadata.answers import AdminAnswer, Answer, Done, HeartbeatAnswer, Refused
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import Command, Proposal
-from metadata.controller import Controller
-from metadata.decision_context import TopicPolicy
+from metadata.deciding.controller import Controller
+from metadata.deciding.decision_context import TopicPolicy
 from metadata.delta import Delta
 from metadata.image import LATEST_METADATA_VERSION, CommandId, Endpoint, Image
 from metadata.requests import (

@@ -345,7 +345,7 @@ def _never_judged(verdict: Verdict) -> AbstractContextManager[Any]:
     def believe(*of: Any) -> Verdict:
         return Verdict.FITS if judge(*of) is verdict else judge(*of)
 
-    return patch("metadata.controller.judge", believe)
+    return patch("metadata.deciding.controller.judge", believe)
 
 
 # ---- clocks

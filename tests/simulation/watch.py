@@ -15,7 +15,7 @@ from logstore.log_answers import AppendResult
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from metadata import codec
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions
 from metadata.image import Image, Partition
 from tests.broker.replication.model_checkers import ViolationError

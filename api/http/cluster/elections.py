@@ -27,8 +27,8 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import check_cluster
 from metadata.answers import PartitionRefusal, PartitionsChanged
+from metadata.deciding.leader_choices import partitions_with_new_leader
 from metadata.integers import MAX_INT32
-from metadata.leader_choices import partitions_with_new_leader
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode
 

@@ -15,7 +15,7 @@ from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
 from metadata.answers import PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.leader_choices import partitions_with_new_leader
+from metadata.deciding.leader_choices import partitions_with_new_leader
 from metadata.requests import ElectLeadersRequest as LeadersRequest
 from metadata.requests import PartitionName
 from wire.errors import ErrorCode

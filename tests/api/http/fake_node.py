@@ -39,9 +39,9 @@ from logstore.log_config import LogConfig
 from logstore.producers.producer_state import ProducedBatch, ProducerState
 from metadata.access.access_state import AccessControl
 from metadata.access.scram import credentials_of
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import Proposal
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from metadata.image import Endpoint, Image
 from metadata.requests import (
     AlterUserRequest,

@@ -9,7 +9,7 @@ import pytest
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from metadata.requests import AlterUserRequest, SetAccessControlRequest, SetMetadataVersionRequest
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.test_logins import basic

@@ -277,7 +277,7 @@ async def test_a_bug_is_logged_and_answered_with_500(api, cluster):
 
 
 @pytest.mark.parametrize(
-    "module_name", ["broker.node", "logstore.partition_log", "api.http.topics.topics", "metadata.apply"]
+    "module_name", ["broker.node", "logstore.partition_log", "api.http.topics.topics", "metadata.applying.apply"]
 )
 async def test_a_broken_invariant_of_the_broker_stops_the_node_and_a_bug_of_the_api_does_not(
     api, cluster, monkeypatch, module_name

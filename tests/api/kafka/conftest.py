@@ -10,7 +10,7 @@ import pytest
 from api.kafka.listener import KafkaListener
 from api.kafka.settings import KafkaSettings
 from broker.configuration.config_values import Listener
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from tests.api.kafka.raw_client import OPENED, RawClient
 from tests.api.slow_reader import client_tls, server_tls
 from tests.clusters import RealCluster

@@ -14,9 +14,9 @@ from dataclasses import dataclass, field, replace
 from broker.replication.leader import FollowerFetch
 from broker.replication.undecided_changes import ChangeInSyncReplicas
 from metadata.answers import Answer, PartitionsChanged, Refused, RegistrationAnswer
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import CreateTopic, PartitionAssignment, Proposal
-from metadata.controller import Controller
+from metadata.deciding.controller import Controller
 from metadata.image import Endpoint, Image
 from metadata.requests import AlterPartitionRequest, Heartbeat, RegistrationRequest
 from tests.broker.replication.model_broker import Cores, ModelBroker, Waiting

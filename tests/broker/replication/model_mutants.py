@@ -11,8 +11,9 @@ from broker.replication.follower import FetchAnswer, FetchPosition, PartitionFol
 from broker.replication.follower_progress import FollowerProgress
 from broker.replication.leader import PartitionLeader
 from broker.replication.undecided_changes import UndecidedChanges
-from metadata import elections, partition_entries
+from metadata.applying import partition_entries
 from metadata.commands import PartitionChange
+from metadata.deciding import elections
 from metadata.image import Partition
 from tests.broker.replication.model_broker import Cores, ModelBroker
 from wire.errors import ErrorCode

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from metadata import codec
-from metadata.apply import apply
+from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions, Proposal, Recover
 from metadata.directory_proofs import RECOVERED_INCARNATION
 from metadata.image import Image, Partition

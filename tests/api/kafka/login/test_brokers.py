@@ -7,8 +7,8 @@ import pytest
 from broker.access.identity import Identity
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.replication.leader_connection import open_connection
-from metadata import controller
 from metadata.access.access_state import AccessControl
+from metadata.deciding import controller
 from metadata.image import Endpoint
 from metadata.requests import SetAccessControlRequest, SetMetadataVersionRequest
 from tests.api.kafka.login.logins import create_user, handshake

@@ -13,10 +13,11 @@ from uuid import UUID
 
 from msgspec import structs
 
-from metadata import access_entries, bounds, broker_entries, history_entries, partition_entries, topic_entries
+from metadata import bounds
 from metadata.access.access_state import AccessControl
 from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
-from metadata.apply_result import ApplyResult
+from metadata.applying import access_entries, broker_entries, history_entries, partition_entries, topic_entries
+from metadata.applying.apply_result import ApplyResult
 from metadata.commands import (
     COMMAND_VERSIONS,
     AllocateProducerIds,

@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.commands import PartitionChange
-from metadata.elections import change_leader
+from metadata.deciding.elections import change_leader
 from metadata.image import Image, Partition, Topic
 
 

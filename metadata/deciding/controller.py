@@ -14,8 +14,8 @@ from uuid import UUID
 from msgspec import structs
 
 from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, RegistrationAnswer
+from metadata.applying.broker_entries import unfenced_broker
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.broker_entries import unfenced_broker
 from metadata.broker_reports import BrokerReport, ClusterTroubles, full_disks_of, troubles_of
 from metadata.commands import (
     BeginControlledShutdown,
@@ -26,14 +26,14 @@ from metadata.commands import (
     RegisterBroker,
     UnfenceBroker,
 )
-from metadata.decision_context import DecisionContext, TopicPolicy
-from metadata.decisions import DecidedRequest, decide
+from metadata.deciding.decision_context import DecisionContext, TopicPolicy
+from metadata.deciding.decisions import DecidedRequest, decide
+from metadata.deciding.elections import Election, SettledTopics, elect
+from metadata.deciding.hold import Hold
+from metadata.deciding.leader_balance import preferred_elections
+from metadata.deciding.overload_handover import Relief
 from metadata.directory_proofs import judge
-from metadata.elections import Election, SettledTopics, elect
-from metadata.hold import Hold
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image, Topic
-from metadata.leader_balance import preferred_elections
-from metadata.relief import Relief
 from metadata.requests import Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version

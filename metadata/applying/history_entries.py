@@ -9,7 +9,7 @@ from uuid import UUID
 from msgspec import structs
 
 from metadata.answers import AnswerWindow, Done
-from metadata.apply_result import ApplyResult
+from metadata.applying.apply_result import ApplyResult
 from metadata.bounds import PRODUCER_IDS_A_BLOCK
 from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
 from metadata.delta import NOTHING, Delta

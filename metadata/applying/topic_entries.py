@@ -11,7 +11,7 @@ from uuid import UUID
 from msgspec import structs
 
 from metadata.answers import Done, TopicCreated
-from metadata.apply_result import ApplyResult
+from metadata.applying.apply_result import ApplyResult
 from metadata.commands import (
     AlterTopicConfigs,
     Assignments,

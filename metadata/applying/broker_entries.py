@@ -7,7 +7,7 @@ Invariants: a broker's epoch is the log index of its registration, so it only gr
 from msgspec import structs
 
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
-from metadata.apply_result import ApplyResult
+from metadata.applying.apply_result import ApplyResult
 from metadata.bounds import MAX_CONFIGS
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.commands import (

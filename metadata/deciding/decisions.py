@@ -28,15 +28,15 @@ from metadata.commands import (
     SetReplicationThrottle,
     UnregisterBroker,
 )
-from metadata.config_changes import alter_broker_configs, alter_topic_configs, topic_config_changes
-from metadata.decision_context import DecisionContext, TopicPolicy
-from metadata.elections import first_with_space, next_state, raise_partition_epoch
+from metadata.deciding.config_changes import alter_broker_configs, alter_topic_configs, topic_config_changes
+from metadata.deciding.decision_context import DecisionContext, TopicPolicy
+from metadata.deciding.elections import first_with_space, next_state, raise_partition_epoch
+from metadata.deciding.in_sync_changes import alter_partitions
+from metadata.deciding.leader_choices import elect_leaders
+from metadata.deciding.named_partitions import find_topic, find_topic_by_name
+from metadata.deciding.partition_moves import reassign_partitions
+from metadata.deciding.placement import in_turns, spread
 from metadata.image import Image, Topic
-from metadata.in_sync_changes import alter_partitions
-from metadata.leader_choices import elect_leaders
-from metadata.named_partitions import find_topic, find_topic_by_name
-from metadata.partition_moves import reassign_partitions
-from metadata.placement import in_turns, spread
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,

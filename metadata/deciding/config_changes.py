@@ -12,8 +12,8 @@ from metadata.answers import AdminAnswer, Done
 from metadata.bounds import MAX_CONFIGS
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs
-from metadata.decision_context import DecisionContext
-from metadata.named_partitions import find_topic_by_name
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import ConfigType
 from metadata.versions import check_setting

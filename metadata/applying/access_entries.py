@@ -5,7 +5,7 @@ from typing import Any
 from msgspec import structs
 
 from metadata.answers import Done
-from metadata.apply_result import ApplyResult
+from metadata.applying.apply_result import ApplyResult
 from metadata.commands import AlterAcls, AlterClientQuotas, AlterUser, SetAccessControl
 from metadata.delta import NOTHING, Delta
 from metadata.image import Image

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
-from metadata.elections import TopicRules
+from metadata.deciding.elections import TopicRules
 from metadata.image import Image, Topic
 from metadata.locations import Locations, location_of
 

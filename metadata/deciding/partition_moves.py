@@ -6,10 +6,10 @@ that would leave the partition without a leader.
 
 from metadata.answers import PartitionsChanged
 from metadata.commands import ChangePartitions, PartitionChange, Placement
-from metadata.decision_context import DecisionContext
-from metadata.elections import next_state
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.elections import next_state
+from metadata.deciding.named_partitions import collect_changes, find_partition
 from metadata.image import Partition
-from metadata.named_partitions import collect_changes, find_partition
 from metadata.reassignments import original_placement, placement_of, placement_towards, with_placement
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
 from wire.errors import ErrorCode, RefusedError

@@ -8,10 +8,10 @@ from typing import TypeVar
 from uuid import UUID
 
 from metadata.answers import PartitionRefusal
+from metadata.applying.partition_entries import partition_of
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.commands import PartitionChange
 from metadata.image import Image, Partition, Topic
-from metadata.partition_entries import partition_of
 from metadata.requests import InSyncReplicasChange, PartitionName, PartitionReassignment
 from metadata.topic_names import check_name
 from wire.errors import ErrorCode, RefusedError

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.commands import ChangePartitions, PartitionChange
-from metadata.decision_context import DecisionContext
-from metadata.elections import change_leader, first_with_space, last_resort
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.elections import change_leader, first_with_space, last_resort
+from metadata.deciding.leader_balance import may_take_over
+from metadata.deciding.named_partitions import collect_changes, find_partition
 from metadata.image import Image, Partition, Topic
-from metadata.leader_balance import may_take_over
-from metadata.named_partitions import collect_changes, find_partition
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode, RefusedError
 

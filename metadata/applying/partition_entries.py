@@ -14,7 +14,7 @@ from msgspec import structs
 
 from metadata import bounds
 from metadata.answers import PartitionRefusal, PartitionsChanged
-from metadata.apply_result import ApplyResult
+from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
 from metadata.image import Broker, Image, Partition

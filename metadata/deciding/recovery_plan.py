@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from metadata import bounds
 from metadata.commands import Recover, RecoveredTopic
-from metadata.controller import registration_of
+from metadata.deciding.controller import registration_of
 from metadata.image import OPERATIONS_METADATA_VERSION, BrokerIds, Image, Partition, Topic
 from metadata.requests import RegistrationRequest
 

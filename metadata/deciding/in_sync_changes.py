@@ -6,13 +6,13 @@ not join (S9). A replica that leaves stays an eligible leader while too few are 
 """
 
 from metadata.answers import PartitionsChanged
-from metadata.broker_entries import registered_broker
+from metadata.applying.broker_entries import registered_broker
+from metadata.applying.partition_entries import check_change, partition_of
 from metadata.commands import ChangePartitions, PartitionChange
-from metadata.decision_context import DecisionContext
-from metadata.elections import eligible_after
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.elections import eligible_after
+from metadata.deciding.named_partitions import collect_changes
 from metadata.image import Partition
-from metadata.named_partitions import collect_changes
-from metadata.partition_entries import check_change, partition_of
 from metadata.requests import AlterPartitionRequest, InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
 

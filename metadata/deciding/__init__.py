@@ -1,0 +1,1 @@
+"""The decisions of the active controller, which turn requests and events into commands."""
