@@ -1,6 +1,6 @@
 """Logs when a running node takes renewed certificates, keys or authorities, and when it cannot.
 
-Each context reads its changed files by itself before a new connection (`kraft/renewed_context.py`). They are checked
+Each context reads its changed files by itself before a new connection (`kraft/tls/renewed_context.py`). They are checked
 here too, so that the log has the outcome without waiting for a client.
 """
 
@@ -9,7 +9,7 @@ from typing import Final
 
 from api.node_tls import NodeTls
 from broker.event_log import logger
-from kraft.renewed_context import RenewedContext
+from kraft.tls.renewed_context import RenewedContext
 
 CHECK_S: Final = 30.0
 

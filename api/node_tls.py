@@ -1,6 +1,6 @@
 """Read and check the certificates of a node before anything starts, and build its TLS contexts.
 
-The contexts of the peer link are built in kraft/peer_tls.py, but its files are checked here too, by a handshake of the
+The contexts of the peer link are built in kraft/peers/mutual_tls.py, but its files are checked here too, by a handshake of the
 node with itself under the rules that the other nodes apply. Refuses, with one line that names the setting: an
 unreadable or invalid file, a key with a passphrase or of another certificate, and a peer certificate without this
 node's name.
@@ -18,10 +18,10 @@ from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 from broker.configuration.tls_choice import SUITES, TlsChoice
 from broker.event_log import logger
-from kraft.peer_tls import accepting_context, dialing_context, is_certificate_at, is_certificate_of, names_of
+from kraft.peers.mutual_tls import accepting_context, dialing_context, is_certificate_at, is_certificate_of, names_of
 from kraft.quorum_config import PeerTls
-from kraft.renewed_context import RenewedContext
-from kraft.tls_contexts import client_context, server_context
+from kraft.tls.contexts import client_context, server_context
+from kraft.tls.renewed_context import RenewedContext
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 FLIGHTS_MAX: Final = 4

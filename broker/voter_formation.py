@@ -27,9 +27,9 @@ from broker.configuration.node_config import NodeConfig
 from broker.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
 from broker.quorum_membership import quorum_config_of
 from kraft.errors import OutcomeUnknown, PeerUnavailable
-from kraft.peer_frames import Channel, Outcome
-from kraft.peer_requests import Reply
-from kraft.peer_transport import PeerTransport
+from kraft.peers.frames import Channel, Outcome
+from kraft.peers.requests import Reply
+from kraft.peers.transport import PeerTransport
 from kraft.voter_directories import decode_changes, encode_changes, formation
 
 OFFER_TIMEOUT_S: Final = 2.0

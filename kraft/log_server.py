@@ -24,8 +24,8 @@ from kraft.log_fetch import (
     decode_request,
     encode,
 )
-from kraft.peer_frames import Outcome
-from kraft.peer_requests import Reply
+from kraft.peers.frames import Outcome
+from kraft.peers.requests import Reply
 
 KEEP_SNAPSHOT_S: Final = 30.0
 # MessagePack's overhead for one entry: an array of two, an index, a length.

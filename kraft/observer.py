@@ -17,8 +17,8 @@ from crc32c import crc32c
 
 from kraft.errors import NotLeader, OtherHistoryError, OutcomeUnknown, PeerUnavailable, QuorumError
 from kraft.log_fetch import FetchLog, FetchSnapshot, LogSlice, SnapshotChunk, decode_answer, encode
-from kraft.peer_frames import Channel
-from kraft.peer_transport import PeerTransport
+from kraft.peers.frames import Channel
+from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.status import QuorumStatus, RoleChange, VoterStatus
 from kraft.threaded_quorum import MemberReports, ThreadedQuorum

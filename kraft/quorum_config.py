@@ -27,7 +27,7 @@ class StateMachine(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PeerTls:
-    """The files for mutual TLS on the peer link (kraft/peer_tls.py)."""
+    """The files for mutual TLS on the peer link (kraft/peers/mutual_tls.py)."""
 
     certificate_file: str
     key_file: str

@@ -14,8 +14,8 @@ from typing import Final
 from kraft.core import Core
 from kraft.errors import QuorumError
 from kraft.log_server import LogServer
-from kraft.peer_frames import Channel
-from kraft.peer_transport import PeerTransport
+from kraft.peers.frames import Channel
+from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.status import QuorumStatus, RoleChange
 from kraft.threaded_quorum import MemberReports

@@ -19,9 +19,9 @@ import structlog
 
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable, QuorumError
 from kraft.loop_call_queue import LoopCallQueue, settle
-from kraft.peer_frames import Channel, Outcome
-from kraft.peer_requests import Reply, SentRequest
-from kraft.peer_transport import PeerTransport
+from kraft.peers.frames import Channel, Outcome
+from kraft.peers.requests import Reply, SentRequest
+from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig
 from kraft.status import QuorumStatus, RoleChange
 from wire.errors import ErrorCode, RefusedError

@@ -39,8 +39,8 @@ from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM
 from broker.event_log import logger
 from broker.metrics import FOLLOWERS
-from kraft.peer_connection import watch_for_dead_peer
-from kraft.peer_tls import is_certificate_of
+from kraft.peers.connection import watch_for_dead_peer
+from kraft.peers.mutual_tls import is_certificate_of
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
 from wire.connection import (

@@ -21,7 +21,7 @@ _SUITES_1_2: Final = {
         "AES_256_CBC_SHA384": "AES256-SHA384",
     }.items()
 }
-"""OpenSSL's names by the standard's, which Java uses; the suites of `kraft.tls_contexts.CIPHERS`."""
+"""OpenSSL's names by the standard's, which Java uses; the suites of `kraft.tls.contexts.CIPHERS`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,8 @@ import ssl
 from typing import Any, Final
 
 from broker.access.node_login import CHALLENGE_BYTES, NODE_MECHANISM, follower_answer, leader_proof
-from kraft.peer_connection import watch_for_dead_peer
-from kraft.peer_tls import is_certificate_at
+from kraft.peers.connection import watch_for_dead_peer
+from kraft.peers.mutual_tls import is_certificate_at
 from metadata.image import Endpoint
 from wire.connection import ClientConnection, ReceiveBuffers
 from wire.messages import API, ApiKey

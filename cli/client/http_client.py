@@ -27,7 +27,7 @@ from cli.local.ports import usual_http_port
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
-from kraft.tls_contexts import client_context, public_client_context
+from kraft.tls.contexts import client_context, public_client_context
 
 DEFAULT_TIMEOUT_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 5.0

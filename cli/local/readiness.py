@@ -64,7 +64,7 @@ def _exchange(connection: socket.socket, request: bytes) -> bytes:
 
 @cache
 def _context(trusted_file: "Path") -> "ssl.SSLContext":
-    from kraft.tls_contexts import client_context  # noqa: PLC0415 - as above
+    from kraft.tls.contexts import client_context  # noqa: PLC0415 - as above
 
     context = client_context()
     context.load_verify_locations(trusted_file)

@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from api import certificate_renewal
 from api.certificate_renewal import CertificateRenewal
 from api.node_tls import _handshake
-from kraft.peer_tls import renewed_contexts
+from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
-from kraft.tls_contexts import client_context, server_context
+from kraft.tls.contexts import client_context, server_context
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
 from tests.api.test_trust import node_tls, refusal
 from tests.kraft.quorum_harness import until

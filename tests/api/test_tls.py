@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives import serialization
 
 from api.node_tls import NodeTls, read_node_tls
 from broker.configuration.config import ConfigError, load_config
-from kraft.peer_frames import (
+from kraft.peers.frames import (
     MAX_HELLO_FRAME_BYTES,
     OLDEST_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
@@ -31,7 +31,7 @@ from kraft.peer_frames import (
     decode_body,
     encode_frame,
 )
-from kraft.renewed_context import RenewedContext
+from kraft.tls.renewed_context import RenewedContext
 from tests.api.secure_cluster import HEADER_TIMEOUT_MS, TOPICS, Authority, SecureCluster, SecureNode, wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"

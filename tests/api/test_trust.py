@@ -15,10 +15,10 @@ from api.node_tls import NodeTls, _handshake, read_node_tls
 from broker.configuration.config import ConfigError, load_config
 from cli.client.http_client import trusting_context
 from cli.local import readiness
-from kraft import refused_handshakes
-from kraft.peer_tls import renewed_contexts
+from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
-from kraft.tls_contexts import client_context, server_context
+from kraft.tls import refused_handshakes
+from kraft.tls.contexts import client_context, server_context
 from tests.api.certificate_kinds import ACCEPTED, NAMES, REFUSED, ROOT, Kind, issue
 
 PROJECT = Path(__file__).resolve().parents[2]
@@ -123,7 +123,7 @@ def test_only_one_module_makes_contexts():
     makes = re.compile(r"\b(create_default_context|_create_\w+_context|SSLContext)\(")
     folders = ("api", "broker", "cli", "kraft", "scripts/bundle")
     files = [file for folder in folders for file in (PROJECT / folder).rglob("*.py")]
-    assert [PROJECT / "kraft/tls_contexts.py"] == [file for file in files if makes.search(file.read_text())]
+    assert [PROJECT / "kraft/tls/contexts.py"] == [file for file in files if makes.search(file.read_text())]
 
 
 async def test_a_refused_client_gets_an_alert_and_the_log_has_each_reason_once_a_minute(tmp_path, monkeypatch):

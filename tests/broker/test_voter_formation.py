@@ -20,7 +20,7 @@ from broker.configuration.meta_properties import (
 from broker.quorum_membership import quorum_config_of
 from broker.voter_formation import VoterFormation
 from cli.local.ports import free_ports
-from kraft.peer_transport import PeerTransport
+from kraft.peers.transport import PeerTransport
 from tests.kraft.quorum_harness import until
 
 CLUSTER_ID = "cluster-of-the-test"

@@ -11,7 +11,7 @@ from kraft.disk import PosixDisk
 from kraft.errors import WrongVotersError
 from kraft.formation import open_journal
 from kraft.histories import LEADS_S
-from kraft.peer_transport import PeerTransport
+from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig
 from tests.kraft.peer_messages import Peer, entry
 from tests.kraft.simulated_cluster import simulated

@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from kraft import log_fetch
-from kraft.peer_frames import FrameKind, Hello, Request, encode_frame
+from kraft.peers.frames import FrameKind, Hello, Request, encode_frame
 from kraft.snapshot import Snapshot
 from kraft.voter_directories import VoterDirectoryChanged, encode_changes
 

@@ -10,7 +10,7 @@ from kraft import observer
 from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.log_fetch import MAX_ANSWER_BYTES, FetchLog, FetchSnapshot, decode_answer, encode
 from kraft.log_server import LogServer
-from kraft.peer_frames import Outcome
+from kraft.peers.frames import Outcome
 from tests.kraft.quorum_clusters import ThreadCluster
 from tests.kraft.quorum_harness import until
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kraft.peer_frames import (
+from kraft.peers.frames import (
     Answer,
     FrameError,
     FrameKind,

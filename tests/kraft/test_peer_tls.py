@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from kraft import peer_transport
-from kraft.peer_tls import is_certificate_at, is_certificate_of, names_of
-from kraft.peer_transport import PeerTransport
+from kraft.peers import transport as peer_transport
+from kraft.peers.mutual_tls import is_certificate_at, is_certificate_of, names_of
+from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import PeerTls
 from kraft.voters import Voter
 from tests.kraft.quorum_harness import quorum_configs, until

@@ -15,10 +15,11 @@ import msgspec
 import pytest
 import structlog
 
-from kraft import peer_connection, peer_transport
 from kraft.errors import OutcomeUnknown, PeerUnavailable
-from kraft.peer_frames import Channel, FrameKind, Hello, Outcome, encode_frame
-from kraft.peer_transport import PeerTransport
+from kraft.peers import connection as peer_connection
+from kraft.peers import transport as peer_transport
+from kraft.peers.frames import Channel, FrameKind, Hello, Outcome, encode_frame
+from kraft.peers.transport import PeerTransport
 from kraft.voters import Voter
 from tests.kraft.quorum_harness import CLUSTER_ID, directory_id, quorum_configs, until
 from wire.errors import RefusedError
@@ -427,7 +428,7 @@ def test_running_out_of_descriptors_costs_a_delay_and_never_the_listener(tmp_pat
         sys.path.insert(0, ".")
         from pathlib import Path
         from tests.kraft.quorum_harness import quorum_configs, until
-        from kraft.peer_transport import PeerTransport
+        from kraft.peers.transport import PeerTransport
 
         async def main():
             configs = quorum_configs(Path(sys.argv[1]), voters=3)

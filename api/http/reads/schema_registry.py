@@ -20,8 +20,8 @@ from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of
 from api.http.routing.paths import find_topic
-from kraft.renewed_context import RenewedContext
-from kraft.tls_contexts import public_client_context
+from kraft.tls.contexts import public_client_context
+from kraft.tls.renewed_context import RenewedContext
 from metadata.integers import MAX_INT32
 
 ANSWER_S: Final = 5.0

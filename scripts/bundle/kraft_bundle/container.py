@@ -90,7 +90,7 @@ def _connected(host: str, port: int, *, is_encrypted: bool) -> socket.socket:
         return connection
     import ssl  # noqa: PLC0415 - slow to import
 
-    from kraft.tls_contexts import client_context  # noqa: PLC0415 - as above
+    from kraft.tls.contexts import client_context  # noqa: PLC0415 - as above
 
     context = client_context()
     context.check_hostname = False

@@ -19,8 +19,8 @@ from uuid import UUID
 import structlog
 from pysyncobj.transport import Transport
 
-from kraft.peer_connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
-from kraft.peer_frames import (
+from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
+from kraft.peers.frames import (
     OLDEST_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
     FrameError,
@@ -29,8 +29,8 @@ from kraft.peer_frames import (
     encode_frame,
     refusal_reason,
 )
-from kraft.peer_requests import PeerRequests
-from kraft.peer_tls import is_certificate_of, renewed_contexts
+from kraft.peers.mutual_tls import is_certificate_of, renewed_contexts
+from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
 from kraft.voters import Voter
 

@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol, cast
 
 import structlog
 
-from kraft.peer_frames import (
+from kraft.peers.frames import (
     MAX_FRAME_BYTES,
     MAX_HELLO_FRAME_BYTES,
     FrameError,

@@ -15,8 +15,8 @@ from typing import Final
 import structlog
 
 from kraft.errors import OutcomeUnknown, PeerUnavailable
-from kraft.peer_connection import PeerConnection
-from kraft.peer_frames import MAX_FRAME_BYTES, Answer, Channel, FrameKind, Outcome, Request, encode_frame
+from kraft.peers.connection import PeerConnection
+from kraft.peers.frames import MAX_FRAME_BYTES, Answer, Channel, FrameKind, Outcome, Request, encode_frame
 from wire.errors import ErrorCode, RefusedError
 
 MAX_PAYLOAD_BYTES: Final = MAX_FRAME_BYTES - 1024

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Self
 
-from kraft.refused_handshakes import RefusedHandshakes
+from kraft.tls.refused_handshakes import RefusedHandshakes
 
 Version = tuple[int, int, int] | None
 """Changes with every write or replacement of a file; None if there is no file."""
