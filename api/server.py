@@ -48,11 +48,11 @@ from broker.configuration.meta_properties import (
 )
 from broker.configuration.node_config import NodeConfig
 from broker.errors import ForeignMetadataError
-from broker.formation_users import create_users, drop_users, plan_users, with_credentials
+from broker.fetches.partition_fetches import READ_ALL_S
+from broker.formation.formation_users import create_users, drop_users, plan_users, with_credentials
+from broker.formation.voter_formation import VoterFormation, cluster_of_records
 from broker.machine import THIS_MACHINE
 from broker.node import Node
-from broker.partition_fetches import READ_ALL_S
-from broker.voter_formation import VoterFormation, cluster_of_records
 from kraft.errors import DamagedError, OtherHistoryError, WrongVotersError
 from kraft.formation import set_journal_aside
 from logstore.set_aside import SET_ASIDE, time_label
@@ -173,7 +173,7 @@ def _format(config: NodeConfig, systemd: Systemd) -> None:
     """Format an empty directory (`--format`).
 
     The only voter of a cluster forms it. Several voters form it together, and one with an empty directory joins the
-    others again if a majority of them has data (`broker/formation_rules.py`).
+    others again if a majority of them has data (`broker/formation/formation_rules.py`).
     """
     try:
         if config.is_voter:

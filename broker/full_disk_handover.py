@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from broker.disk_space import reported_path
+from broker.disks.disk_space import reported_path
 from broker.event_log import logger
 from broker.leadership_handover import LeadershipHandover
 from broker.reconciler import Reconciler

@@ -35,6 +35,8 @@ from broker.controller.producer_ids import ProducerIds
 from broker.controller.registration import Registration
 from broker.coordination.host import HostContext
 from broker.coordination.shard import ShardContext
+from broker.disks.log_cleaning import LogCleaning
+from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.full_disk_handover import FullDiskHandover
@@ -43,8 +45,6 @@ from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
 from broker.leadership_handover import LeadershipHandover
-from broker.log_cleaning import LogCleaning
-from broker.log_directories import DirectoryState, LogDirectories
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
 from broker.quorum_membership import update_peers

@@ -16,8 +16,8 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from uuid import UUID
 
+from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
-from broker.log_directories import LogDirectories
 from broker.replication.fetchers import Fetchers
 from broker.replication.log_comparison import LogComparisons
 from broker.replication.replica import Replica

@@ -13,7 +13,7 @@ from typing import Final
 from broker.access.changes import audited
 from broker.async_purgatory import AsyncPurgatory
 from broker.errors import OutcomeUnknownError
-from broker.replication.own_syncs import OWN_SYNC_S_MAX, own_syncs
+from broker.replication.leader_sync_wait import OWN_SYNC_S_MAX, own_syncs
 from broker.replication.replica import Replica
 from logstore.log_answers import OffsetOutOfRangeError
 from metadata.image import Image

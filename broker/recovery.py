@@ -14,9 +14,9 @@ from broker import peer_questions
 from broker.access.changes import audited
 from broker.controller.active_controller import ActiveController
 from broker.controller.registration import Registration
+from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.log_directories import LogDirectories
 from broker.peer_questions import IdentifyBatch, LeaderBatch, ListLogs, Question, Reply, RunRecovery, ask
 from broker.replication.divergence import NO_EPOCH
 from broker.replication.log_comparison import batch_at

@@ -27,16 +27,16 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.calls.broker_calls import BrokerCalls
 from broker.configuration.node_config import NodeConfig
 from broker.controller.producer_ids import ProducerIds
+from broker.disks.log_directories import DirectoryState
 from broker.event_log import logger
-from broker.fetch_sessions import EPOCH_MAX, FetchSessions
-from broker.fetch_values import Follower
+from broker.fetches.fetch_sessions import EPOCH_MAX, FetchSessions
+from broker.fetches.fetch_values import Follower
+from broker.fetches.partition_fetches import FetchSet, PartitionFetches
 from broker.groups.host import GroupHost
 from broker.health.condition import Condition
 from broker.leadership_handover import LeadershipHandover
-from broker.log_directories import DirectoryState
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
-from broker.partition_fetches import FetchSet, PartitionFetches
 from broker.replication.replica import Replica
 from broker.transactions.host import TransactionHost
 from broker.transactions.participant import Participant

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from broker.controller.controller_link import ControllerLink
-from broker.log_directories import LogDirectories
+from broker.disks.log_directories import LogDirectories
 from kraft.errors import OtherHistoryError
 from kraft.quorum import MetadataQuorum
 from metadata.answers import DirectoriesJudged, RegistrationAnswer

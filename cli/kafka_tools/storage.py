@@ -11,7 +11,7 @@ import click
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import new_cluster_id, read_meta_properties
-from broker.formation_users import plan_users
+from broker.formation.formation_users import plan_users
 from cli.kafka_tools import image
 from cli.kafka_tools.scram_option import ScramOption, parse_scram
 from cli.terminal.failure import ExitCode, Failure

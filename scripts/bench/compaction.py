@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from uuid import UUID
 
-from broker.log_cleaning import REST_S
+from broker.disks.log_cleaning import REST_S
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, find_cleanable, plan_cleaning, replace_segments
 from logstore.compaction.cleaning import Cleaning

@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import NamedTuple
 from uuid import UUID
 
-from broker.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
+from broker.formation.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
 
 VOTERS = frozenset({1, 2, 3})
 PAIRS = tuple(combinations(sorted(VOTERS), 2))

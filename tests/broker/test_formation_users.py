@@ -10,7 +10,7 @@ import pytest
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.jaas import jaas_users
 from broker.configuration.meta_properties import format_directory, new_cluster_id
-from broker.formation_users import FORMATION_USERS, create_users, plan_users, with_credentials
+from broker.formation.formation_users import FORMATION_USERS, create_users, plan_users, with_credentials
 from cli.kafka_tools.storage import kafka_storage
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import is_password

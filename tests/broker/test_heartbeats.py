@@ -8,8 +8,8 @@ from uuid import UUID
 from broker.controller.controller_session import ControllerSession
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
+from broker.disks.proofs import Proofs
 from broker.errors import OutcomeUnknownError
-from broker.proofs import Proofs
 from metadata.answers import AdminAnswer, Done, HeartbeatAnswer, PartitionRefusal, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.image import Endpoint, Image

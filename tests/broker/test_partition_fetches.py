@@ -7,8 +7,8 @@ from uuid import UUID
 import pytest
 
 from broker.async_purgatory import AsyncPurgatory
-from broker.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
-from broker.partition_fetches import FetchSet, PartitionFetches
+from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
+from broker.fetches.partition_fetches import FetchSet, PartitionFetches
 from broker.replication.divergence import EpochEnd
 from broker.replication.replica import Fetched
 from logstore.log_answers import LogSlice
@@ -172,7 +172,7 @@ async def test_a_fetch_waits_for_min_bytes_over_all_partitions():
 
 
 async def test_a_short_wait_ends_as_soon_as_min_bytes_are_there(monkeypatch):
-    monkeypatch.setattr("broker.partition_fetches.READ_AGAIN_S", 60)
+    monkeypatch.setattr("broker.fetches.partition_fetches.READ_AGAIN_S", 60)
     world = World(1)
     waiting = world.fetch(world.set(follower=FOLLOWER), min_bytes=2 * BATCH_BYTES, max_wait_ms=50_000)
     for is_enough in (False, True):

@@ -7,7 +7,6 @@ import uuid
 import pytest
 import structlog
 
-from broker import voter_formation
 from broker.configuration.config import load_config
 from broker.configuration.meta_properties import (
     Formation,
@@ -17,8 +16,9 @@ from broker.configuration.meta_properties import (
     write_formation,
     write_meta_properties,
 )
+from broker.formation import voter_formation
+from broker.formation.voter_formation import VoterFormation
 from broker.quorum_membership import quorum_config_of
-from broker.voter_formation import VoterFormation
 from cli.local.ports import free_ports
 from kraft.peers.transport import PeerTransport
 from tests.kraft.quorum_harness import until

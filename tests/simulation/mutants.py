@@ -13,8 +13,8 @@ from weakref import WeakKeyDictionary
 
 from api.kafka.flow.outgoing import OutgoingAnswers
 from broker.controller.heartbeats import Heartbeats
+from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
-from broker.log_directories import LogDirectories
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Fetched, Replica

@@ -16,7 +16,7 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.other_brokers import ask, check_receiver, read_each
 from api.http.routing.paths import check_cluster
 from api.http.routing.resources import Links
-from broker.log_directories import DirectoryState
+from broker.disks.log_directories import DirectoryState
 from metadata.image import Broker
 
 

@@ -17,7 +17,7 @@ from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolat
 from api.http.routing.leading import Target, at_leader
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.replication.fetched import Fetched
-from broker.replication.own_syncs import own_syncs
+from broker.replication.leader_sync_wait import own_syncs
 from logstore.log_answers import LogSlice, OffsetOutOfRangeError
 from wire.errors import ErrorCode, RefusedError
 

@@ -19,7 +19,7 @@ from msgspec import Struct
 from api.http.protocol.errors import ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
-from broker.replication.own_syncs import own_syncs
+from broker.replication.leader_sync_wait import own_syncs
 from broker.replication.replica import Replica
 from broker.steps import Pace
 from metadata.image import Broker, Topic

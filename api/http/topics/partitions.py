@@ -28,7 +28,7 @@ from api.http.topics.partition_resources import (
     replica_resource,
 )
 from api.http.topics.partition_states import StateQuery, States, partition_states, states_reply
-from broker.replication.own_syncs import own_syncs
+from broker.replication.leader_sync_wait import own_syncs
 from broker.replication.replica import Replica
 from metadata.image import Broker, Topic
 

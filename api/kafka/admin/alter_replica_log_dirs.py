@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from uuid import UUID
 
 from api.kafka.context import Caller
-from broker.log_directories import DirectoryState
+from broker.disks.log_directories import DirectoryState
 from wire.errors import ErrorCode
 from wire.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirPartitionResult,

@@ -7,7 +7,7 @@ which none is. Replicas never move between directories, so none has a lag.
 import asyncio
 
 from api.kafka.context import Caller
-from broker.log_directories import DirectoryState
+from broker.disks.log_directories import DirectoryState
 from broker.steps import Pace, begin
 from wire.errors import ErrorCode
 from wire.messages.describe_log_dirs import (

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from api.kafka.context import Caller
 from api.kafka.leaders import NO_EPOCH, code_by_name, led_replica, topic_by_name
 from api.kafka.records.fetch import READ_COMMITTED
-from broker.replication.own_syncs import own_syncs
+from broker.replication.leader_sync_wait import own_syncs
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader

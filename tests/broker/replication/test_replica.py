@@ -14,7 +14,7 @@ from broker.clock import SystemClock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.record_deletion import delete_records
 from broker.replication.leader import FOLLOWER_GONE_MS
-from broker.replication.own_syncs import own_syncs
+from broker.replication.leader_sync_wait import own_syncs
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, Replica
 from broker.replication.replica_context import ReplicaContext
 from logstore.flusher import Flusher

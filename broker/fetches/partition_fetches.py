@@ -21,8 +21,8 @@ from uuid import UUID
 from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
-from broker.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
-from broker.replication.own_syncs import OWN_SYNC_S_MAX
+from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
+from broker.replication.leader_sync_wait import OWN_SYNC_S_MAX
 from broker.replication.replica import Replica
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError

@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from broker.configuration.node_config import NodeConfig
-from broker.disk_space import DiskSpace
+from broker.disks.disk_space import DiskSpace
+from broker.disks.proofs import Proofs
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.metrics import Histogram
-from broker.proofs import Proofs
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory

@@ -13,8 +13,8 @@ from functools import partial
 from typing import Final
 
 from broker.configuration.part_settings import CleaningSettings
+from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
-from broker.log_directories import LogDirectories
 from broker.machine import Machine
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import (

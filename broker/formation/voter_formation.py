@@ -24,7 +24,7 @@ from broker.configuration.meta_properties import (
     write_meta_properties,
 )
 from broker.configuration.node_config import NodeConfig
-from broker.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
+from broker.formation.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
 from broker.quorum_membership import quorum_config_of
 from kraft.errors import OutcomeUnknown, PeerUnavailable
 from kraft.peers.frames import Channel, Outcome

@@ -1,0 +1,1 @@
+"""The fetches that a leader serves, for consumers and for followers."""
