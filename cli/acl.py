@@ -33,7 +33,7 @@ COMMANDS: Final = {
     "revoke": (f"{_HERE}:revoke", "Take rights back."),
     "list": (f"{_HERE}:list_acls", "List who may do what."),
     "check": (f"{_HERE}:check", "Say whether a user may do something, and why."),
-    "enforce": ("cli.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
+    "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
 }
 ACLS: Final = f"{CLUSTER_PATH}/acls"
 ACLS_AT_ONCE: Final = 10_000

@@ -14,7 +14,12 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.setting_units import parse_setting
 
 META_PROPERTIES = "meta.properties"
-COMMANDS = {"certificate": ("cli.node_certificate:certificate", "Let a node on another machine join a secure cluster.")}
+COMMANDS = {
+    "certificate": (
+        "cli.membership.node_certificate:certificate",
+        "Let a node on another machine join a secure cluster.",
+    )
+}
 
 
 # Without the shared options, since --format has another meaning here.

@@ -2,7 +2,7 @@
 
 It reads the processes and readiness of this machine's nodes, and gets health, brokers and troubled partitions from the
 first node that answers. For a remote cluster (`-b`, or nodes under systemd) it has only the latter.
-cli/status_report.py formats the result.
+cli/diagnosis/status_text.py formats the result.
 """
 
 import contextlib
@@ -33,10 +33,10 @@ from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.client.login import OPEN, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
+from cli.diagnosis.status_text import lines, nodes_called_down
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
 from cli.local.secure_settings import present_access
-from cli.status_report import lines, nodes_called_down
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import nodes_text, print_document

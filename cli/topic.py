@@ -25,7 +25,7 @@ COMMANDS: Final = {
     "describe": (f"{_HERE}:describe", "Show partitions, leaders, replicas and settings."),
     "config": (f"{_HERE}:config", "Show or change a topic's settings."),
     "add-partitions": (f"{_HERE}:add_partitions", "Add partitions to a topic."),
-    "trim": ("cli.topic_trim:trim", "Delete a topic's oldest records."),
+    "trim": ("cli.records.topic_trim:trim", "Delete a topic's oldest records."),
     "delete": (f"{_HERE}:delete", "Delete topics with their records."),
 }
 

@@ -31,12 +31,12 @@ from cli.local.data_directory import (
     write_cluster,
 )
 from cli.local.startup import OUT_OF_SPACE, check_ports, full_disk_text, start_all
+from cli.local.up_text import report
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import nodes_text
 from cli.terminal.setting_units import parse_setting
-from cli.up_report import report
 
 AUTO = "auto"
 NODES_MAX = 50

@@ -10,9 +10,9 @@ from cli.monitor.cluster_view import ClusterView
 from cli.monitor.feed import Reading
 from cli.monitor.group_lags import GroupLags
 from cli.monitor.node_counts import Traffic, parse_counts, rates_between
+from cli.monitor.top_text import Space, lines
 from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import clip, fit, printable, width_of
-from cli.top_report import Space, lines
 from tests.cli.fake_cluster import FakeCluster
 
 EVIL = "a\x1b]0;title\x07\nb\x9b31m\u202e"
