@@ -61,7 +61,7 @@ from metadata.image import Endpoint
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from api.faults.holder import Holder
+    from api.faults.parent_process import Holder
     from api.http.listener import HttpListener
     from api.http.settings import HttpSettings
 

@@ -259,7 +259,7 @@ def test_every_page_is_in_the_index():
 
 
 def test_the_page_has_the_limits_of_the_http_api():
-    from api.http.reads.fetch import POLL_TIMEOUT_MS_MAX  # noqa: PLC0415 - aiohttp takes a good part of a second
+    from api.http.reads.partition_records import POLL_TIMEOUT_MS_MAX  # noqa: PLC0415 - aiohttp takes a good part of a second
     from api.http.settings import MIB, HttpSettings  # noqa: PLC0415 - as above
 
     config, _ = load_config(None, {}, [])

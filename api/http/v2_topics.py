@@ -23,16 +23,15 @@ from api.http.protocol.media import (
     negotiate,
 )
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.reads.fetch import MAX_INT32, ReadQuery, fetch_query_of
-from api.http.reads.fetched_records import convert_records, records_in, records_packed, records_v2
-from api.http.reads.fetching import fetch_batches
 from api.http.reads.isolation import IsolationQuery
+from api.http.reads.leader_reads import fetch_batches
+from api.http.reads.partition_records import MAX_INT32, ReadQuery, fetch_query_of
+from api.http.reads.record_rendering import convert_records, records_in, records_packed, records_v2
 from api.http.routing.context import context_of, now_ms
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
 from api.http.topics.partitions import offsets_body
 from api.http.writes.one_record import named_partition
-from api.http.writes.producing import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.records_v2 import (
     STORED,
     binary_content,
@@ -44,6 +43,7 @@ from api.http.writes.records_v2 import (
     packed_content,
     packed_decoder,
 )
+from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.v2_answers import offsets_reply
 from metadata.access.acls import ResourceType
 from metadata.image import Topic

@@ -13,33 +13,32 @@ from typing import Any, Final, NamedTuple
 from api.kafka import api_versions
 from api.kafka import metadata as metadata_api
 from api.kafka.admin import (
-    alter_client_quotas,
-    alter_configs,
     alter_partition_reassignments,
     alter_replica_log_dirs,
-    alter_user_scram_credentials,
-    create_acls,
     create_partitions,
     create_topics,
-    delete_acls,
     delete_records,
     delete_topics,
-    describe_acls,
-    describe_client_quotas,
     describe_cluster,
-    describe_configs,
     describe_log_dirs,
     describe_producers,
     describe_quorum,
     describe_topic_partitions,
-    describe_user_scram_credentials,
     elect_leaders,
-    incremental_alter_configs,
-    list_config_resources,
     list_partition_reassignments,
     unregister_broker,
     update_features,
 )
+from api.kafka.admin.access import (
+    alter_client_quotas,
+    alter_user_scram_credentials,
+    create_acls,
+    delete_acls,
+    describe_acls,
+    describe_client_quotas,
+    describe_user_scram_credentials,
+)
+from api.kafka.admin.configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from api.kafka.context import Caller
 from api.kafka.groups import (
     delete_groups,

@@ -33,8 +33,8 @@ from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
-from api.http.writes.producing import produce_route
 from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry
+from api.http.writes.request_writes import produce_route
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.steps import in_thread_if

@@ -11,8 +11,8 @@ from api.http.protocol.errors import BATCH, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.query import Query
 from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
-from api.http.writes.producing import TIMEOUT_MS_MAX
 from api.http.writes.records_v3 import STORED, EntryId, ProduceBatchResponseSuccessEntry, ProduceRequest, RecordV3
+from api.http.writes.request_writes import TIMEOUT_MS_MAX
 
 PARTITIONS_MAX: Final = 1_000
 """Each record of the coordinator's log names all partitions of its transaction."""

@@ -14,9 +14,9 @@ from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusa
 from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import Context, now_ms
 from api.http.routing.paths import WAIT_S, check_partition
-from api.http.writes.appending import build_batches
-from api.http.writes.producing import LOOP_KEY_BYTES_MAX
+from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
+from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
 from broker.groups.offsets import TopicPartition
 from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition

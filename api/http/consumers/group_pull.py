@@ -12,7 +12,7 @@ import itertools
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import ApiError, topic_not_found
-from api.http.reads.fetching import Batches, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import Batches, FetchQuery, fetch_batches
 from broker.steps import first_results
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, negotiate
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
-from api.http.reads.fetch import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
-from api.http.reads.fetched_records import (
+from api.http.reads.partition_records import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
+from api.http.reads.record_rendering import (
     FORMATS,
     Allowance,
     FormatName,
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     from api.http.consumers.consumer_instance import ConsumerInstance
     from api.http.consumers.group_pull import PullResult
-    from api.http.reads.fetching import Batches
+    from api.http.reads.leader_reads import Batches
     from api.http.routing.context import Context
     from api.http.routing.coordinating import GroupRequest
     from broker.groups.offsets import TopicPartition

@@ -4,7 +4,7 @@ from typing import Final
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK
-from api.http.reads.fetched_records import (
+from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
     FetchedRecord,
     JsonFetchedRecordV2,

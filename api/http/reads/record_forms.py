@@ -6,8 +6,8 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from api.http.protocol.errors import bad_request
-from api.http.reads.fetched_records import FORMATS, DecodedForm, FetchedData, Form, as_auto
 from api.http.reads.group_records import decode_group_record
+from api.http.reads.record_rendering import FORMATS, DecodedForm, FetchedData, Form, as_auto
 from api.http.reads.transaction_records import decode_transaction_record
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC

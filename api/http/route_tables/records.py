@@ -6,14 +6,17 @@ from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRIT
 from api.http.access.quotas import READS, WRITES
 from api.http.atomic import atomic_batches, bodies
 from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH
-from api.http.reads import consume, fetch, fetched_records, schema_registry
-from api.http.reads.fetching import ABOUT_FETCH
+from api.http.reads import consume, schema_registry
+from api.http.reads import partition_records as fetch
+from api.http.reads import record_rendering as fetched_records
+from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
-from api.http.writes import producing, records, records_batch, records_v2, records_v3
+from api.http.writes import records, records_batch, records_v2, records_v3
+from api.http.writes import request_writes as producing
 from api.http.writes.idempotence import ABOUT_HEADERS
 
 _RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}

@@ -13,7 +13,7 @@ from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.route import Route
 from api.http.topics import partition_listing
 from api.http.topics.partition_resources import PartitionDataList
-from api.http.writes import producers
+from api.http.writes import producer_ids as producers
 
 
 def routes() -> list[Route]:

@@ -15,13 +15,13 @@ from api.http.access.needs import (
 from api.http.access.quotas import READS, WRITES
 from api.http.cluster import brokers
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, PLAIN_V1, PLAIN_V2
-from api.http.reads import fetch
-from api.http.reads.fetched_records import BinaryFetchedRecordV2, JsonFetchedRecordV2, PackedFetchedRecord
-from api.http.reads.fetching import ABOUT_FETCH
+from api.http.reads import partition_records as fetch
 from api.http.reads.isolation import IsolationQuery
+from api.http.reads.leader_reads import ABOUT_FETCH
+from api.http.reads.record_rendering import BinaryFetchedRecordV2, JsonFetchedRecordV2, PackedFetchedRecord
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
-from api.http.writes import producing
+from api.http.writes import request_writes as producing
 from api.http.writes.idempotence import ABOUT_HEADERS
 from api.http.writes.records_v2 import BinaryRecords, JsonRecords, OffsetsV2, PackedRecords
 from metadata.access.acls import Operation

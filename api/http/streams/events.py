@@ -16,7 +16,7 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.media import EVENT_STREAM, NDJSON
 
 if TYPE_CHECKING:
-    from api.http.reads.fetched_records import FetchedRecord
+    from api.http.reads.record_rendering import FetchedRecord
 
 _encode: Final = msgspec.json.Encoder().encode
 RETRY_MS: Final = 1000

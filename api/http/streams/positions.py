@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import ApiError, bad_request
-from api.http.reads.fetch import parse_offset
-from api.http.reads.fetching import EARLIEST, LATEST, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import EARLIEST, LATEST, FetchQuery, fetch_batches
+from api.http.reads.partition_records import parse_offset
 
 if TYPE_CHECKING:
     from api.http.reads.isolation import Isolation

@@ -11,14 +11,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
-from api.http.reads.fetching import EARLIEST, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.streams.tails import Tail
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from api.http.reads.fetching import Batches
     from api.http.reads.isolation import Isolation
+    from api.http.reads.leader_reads import Batches
     from api.http.routing.context import Context
     from api.http.streams.positions import Offsets
     from api.http.streams.tails import Tails

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from api.http.reads.fetched_records import RecordRuns, records_in
+from api.http.reads.record_rendering import RecordRuns, records_in
 from metadata.integers import MAX_INT64
 from wire.compression import Compression, decompress
 from wire.errors import RefusedError
@@ -25,7 +25,7 @@ from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_EN
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from api.http.reads.fetching import Batches
+    from api.http.reads.leader_reads import Batches
     from api.http.streams.record_filter import RecordFilter
     from wire.records import Record
 

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import count_request_bytes
-from api.http.reads.fetching import FetchQuery, fetch_batches
+from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from uuid import UUID
 
-    from api.http.reads.fetching import Batches
     from api.http.reads.isolation import Isolation
+    from api.http.reads.leader_reads import Batches
     from api.http.routing.context import Context
     from metadata.image import Topic
 

@@ -11,8 +11,8 @@ from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.query import parse_integer
 from api.http.protocol.replies import json_reply
-from api.http.reads.fetching import latest_offset
 from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, forwarded_isolation
+from api.http.reads.leader_reads import latest_offset
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.leading import Target, at_leader

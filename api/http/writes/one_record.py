@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import now_ms
-from api.http.writes.producing import write
 from api.http.writes.records_v3 import fields_of, receipt_of
+from api.http.writes.request_writes import write
 
 if TYPE_CHECKING:
     from aiohttp import web
 
-    from api.http.writes.producing import Produce
     from api.http.writes.records_v3 import RecordV3
+    from api.http.writes.request_writes import Produce
     from wire.record_batch import RecordFields
 
 

@@ -25,8 +25,8 @@ from api.http.protocol.replies import JSON
 from api.http.routing.context import now_ms
 from api.http.writes.document_stream import DocumentStream
 from api.http.writes.one_record import named_partition, write_one
-from api.http.writes.producing import RECORDS_AT_ONCE, Produce, write
 from api.http.writes.records_v3 import STORED, fields_of, receipt_of, record_decoder
+from api.http.writes.request_writes import RECORDS_AT_ONCE, Produce, write
 from broker.steps import Pace, convert_in_runs, runs
 
 if TYPE_CHECKING:

@@ -29,14 +29,14 @@ from api.http.routing.paths import (
     leader_headers,
     redirect_to_leader,
 )
-from api.http.writes.appending import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.clock_skew import correct_timestamps
 from api.http.writes.idempotence import PRODUCER_SEQ, not_as_stream
+from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.one_record import named_partition, write_fields, write_one
-from api.http.writes.producing import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.record_stream import post_stream, receipts_of, split_documents
 from api.http.writes.records_v2 import fields_in_steps, json_content, packed_content, packed_decoder
 from api.http.writes.records_v3 import STORED, record_decoder
+from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.v2_answers import offsets_reply
 from broker.steps import collect
 from wire.errors import RefusedError

@@ -18,8 +18,8 @@ from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
 from api.http.writes.batch_entries import BatchEntries
 from api.http.writes.json_rows import join_rows, json_column, text_column
-from api.http.writes.producing import ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.records_v3 import STORED, ProduceBatchResponse, batch_decoder, failure
+from api.http.writes.request_writes import ProduceQuery, check_count, open_produce, produce_route, write
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from api.http.writes.json_rows import Column
-    from api.http.writes.producing import Produce, WriteResult
     from api.http.writes.records_v3 import ReceiptTime
+    from api.http.writes.request_writes import Produce, WriteResult
 
 
 @produce_route

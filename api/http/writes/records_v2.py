@@ -13,8 +13,8 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
-from api.http.writes.producing import RECORDS_AT_ONCE
 from api.http.writes.records_v3 import Headers, header_fields
+from api.http.writes.request_writes import RECORDS_AT_ONCE
 from broker.steps import convert_in_runs
 from wire.record_batch import RecordFields
 

@@ -18,7 +18,7 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from api.http.protocol.errors import ApiError
 from api.http.protocol.fields import PartitionField, TimestampField, date_time, timestamp_ms
 from api.http.protocol.list_limits import HEADERS_MAX
-from api.http.writes.producing import Produce, WriteResult
+from api.http.writes.request_writes import Produce, WriteResult
 from wire.record_batch import RecordFields
 
 SHARED_RECEIPT_SIZE_MAX: Final = 4096

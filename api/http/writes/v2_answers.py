@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from api.http.protocol.errors import ApiError
-    from api.http.writes.producing import Produce, WriteResult
+    from api.http.writes.request_writes import Produce, WriteResult
 
 
 async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:

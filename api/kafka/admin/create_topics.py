@@ -8,7 +8,7 @@ import asyncio
 from typing import Final
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
-from api.kafka.admin.config_answers import source_number
+from api.kafka.admin.configs.config_answers import source_number
 from api.kafka.context import Caller
 from api.kafka.flow.mutation_quota import MutationQuota
 from metadata.answers import TopicCreated

@@ -26,7 +26,7 @@ def import_all() -> None:
     from api.http_imports import import_http_api  # noqa: PLC0415 - only importable now
 
     import_http_api()
-    import api.faults.holder  # noqa: F401, PLC0415 - uses the HTTP API
+    import api.faults.parent_process  # noqa: F401, PLC0415 - uses the HTTP API
 
     gc.freeze()
     gc.enable()
@@ -61,7 +61,7 @@ def fork_node(
 
 
 def _run(arguments: Sequence[str], channel: socket.socket) -> int:
-    from api.faults.holder import Holder  # noqa: PLC0415 - imported long ago, by `import_all`
+    from api.faults.parent_process import Holder  # noqa: PLC0415 - imported long ago, by `import_all`
     from api.server import main  # noqa: PLC0415 - as above
 
     return main(arguments, Holder(channel))

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from api.http.routing.forwarding import FORWARDED, SENT_MS
-from api.http.writes import appending
+from api.http.writes import leader_appends as appending
 from wire.record_batch import build_batch
 
 DAY_MS = 24 * 3600 * 1000

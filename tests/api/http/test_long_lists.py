@@ -3,7 +3,7 @@
 import pytest
 
 from api.http.protocol import json_guard, long_lists
-from api.http.reads import fetched_records
+from api.http.reads import record_rendering as fetched_records
 from wire.record_batch import build_batch
 
 C = "/v3/clusters/-"

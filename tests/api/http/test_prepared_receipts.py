@@ -14,8 +14,8 @@ from api.http.protocol import json_guard
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.writes import records_batch, records_v3, v2_answers
 from api.http.writes.batch_entries import BatchEntries
-from api.http.writes.producing import WriteResult
 from api.http.writes.records_v2 import OffsetsV2, OffsetV2
+from api.http.writes.request_writes import WriteResult
 
 NOW_MS = 1_700_000_000_000
 CONTENTS = {"STRING": ["", "ü", "x" * 5000], "BINARY": ["", "AAA="], "JSON": [12, {"a": "b"}]}

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.reads.fetched_records import FetchedRecord
-from api.http.reads.fetching import Batches
+from api.http.reads.leader_reads import Batches
+from api.http.reads.record_rendering import FetchedRecord
 from api.http.streams import search, stream, tails
 from api.http.streams.events import StreamEvent
 from api.http.streams.record_filter import RecordFilter

@@ -17,7 +17,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_error
 from api.http.protocol.media import RECORD_BATCH
-from api.http.reads.fetching import Batches
+from api.http.reads.leader_reads import Batches
 from wire.errors import RefusedError
 from wire.record_batch import Record, RecordBatch, iterate_batches
 

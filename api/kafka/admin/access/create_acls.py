@@ -5,8 +5,8 @@
 
 import asyncio
 
+from api.kafka.admin.access.describe_acls import check_enabled
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of
-from api.kafka.admin.describe_acls import check_enabled
 from api.kafka.context import Caller
 from broker.access.acl_changes import add_acls
 from broker.steps import collect

@@ -12,7 +12,10 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
-from api.http.reads.fetched_records import (
+from api.http.reads.isolation import IsolationQuery
+from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
+from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
+from api.http.reads.record_rendering import (
     FetchedRecords,
     PackedFetchedRecords,
     convert_records,
@@ -20,9 +23,6 @@ from api.http.reads.fetched_records import (
     records_packed,
     records_v3,
 )
-from api.http.reads.fetching import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
-from api.http.reads.isolation import IsolationQuery
-from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, redirect_to_leader

@@ -18,7 +18,8 @@ from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.partition_choice import are_unkeyed, indexes_by_partition
 from api.http.routing.paths import check_partition, is_forwarded, leader_headers, redirect_to_leader
-from api.http.writes.appending import (
+from api.http.writes.idempotence import one_named_partition, producer_stamp
+from api.http.writes.leader_appends import (
     ACKS,
     AppendResult,
     ProduceOptions,
@@ -26,7 +27,6 @@ from api.http.writes.appending import (
     build_batches,
     build_idempotent_batch,
 )
-from api.http.writes.idempotence import one_named_partition, producer_stamp
 from broker.steps import Pace, gather, in_thread_if
 from metadata.image import Broker, Topic
 from metadata.topic_names import check_not_internal

@@ -9,8 +9,8 @@ brokers. The only logger is `root`. Groups and client metrics have no configs.
 from collections.abc import Iterable
 
 from api.kafka.admin.admin_calls import AdminCall, failure_of, topic_by_name
-from api.kafka.admin.config_answers import broker_config, logger_config, topic_config
-from api.kafka.admin.config_resources import own_broker_id
+from api.kafka.admin.configs.config_answers import broker_config, logger_config, topic_config
+from api.kafka.admin.configs.config_resources import own_broker_id
 from api.kafka.context import Caller
 from broker.configuration.broker_configs import describe_broker, describe_cluster_wide
 from broker.configuration.config_warnings import warning_of

@@ -6,8 +6,8 @@
 import asyncio
 from typing import Final
 
+from api.kafka.admin.access.describe_user_scram_credentials import MECHANISMS
 from api.kafka.admin.admin_calls import AdminCall, Failure
-from api.kafka.admin.describe_user_scram_credentials import MECHANISMS
 from api.kafka.context import Caller
 from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, ScramCredential, ScramMechanism
 from metadata.access.scram import credential_of_salted

@@ -6,7 +6,7 @@
 import asyncio
 
 from api.kafka.admin.admin_calls import AdminCall
-from api.kafka.admin.config_resources import alter_each
+from api.kafka.admin.configs.config_resources import alter_each
 from api.kafka.context import Caller
 from metadata.requests import ConfigChange
 from wire.messages.alter_configs import (

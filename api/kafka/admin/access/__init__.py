@@ -1,0 +1,1 @@
+"""Kafka's APIs for users, ACLs and quotas."""

@@ -1,0 +1,1 @@
+"""Kafka's APIs for the configs of topics and brokers."""
