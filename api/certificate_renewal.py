@@ -1,7 +1,7 @@
 """Logs when a running node takes renewed certificates, keys or authorities, and when it cannot.
 
-Each context reads its changed files by itself before a new connection (`kraft/tls/renewed_context.py`). They are checked
-here too, so that the log has the outcome without waiting for a client.
+Each context reads its changed files by itself before a new connection (`kraft/tls/renewed_context.py`). They are
+checked here too, so that the log has the outcome without waiting for a client.
 """
 
 import asyncio

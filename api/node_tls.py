@@ -1,7 +1,7 @@
 """Read and check the certificates of a node before anything starts, and build its TLS contexts.
 
-The contexts of the peer link are built in kraft/peers/mutual_tls.py, but its files are checked here too, by a handshake of the
-node with itself under the rules that the other nodes apply. Refuses, with one line that names the setting: an
+The contexts of the peer link are built in kraft/peers/mutual_tls.py, but its files are checked here too, by a handshake
+of the node with itself under the rules that the other nodes apply. Refuses, with one line that names the setting: an
 unreadable or invalid file, a key with a passphrase or of another certificate, and a peer certificate without this
 node's name.
 """

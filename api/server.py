@@ -61,7 +61,7 @@ from metadata.image import Endpoint
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from api.faults.parent_process import Holder
+    from api.faults.parent_process import ParentProcess
     from api.http.listener import HttpListener
     from api.http.settings import HttpSettings
 
@@ -86,12 +86,12 @@ class StartError(Exception):
     """The node cannot start; the message is one line that says what to do."""
 
 
-def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
+def main(arguments: Sequence[str], parent: "ParentProcess | None" = None) -> int:
     """Run one node in the foreground; returns its exit code.
 
-    `holder`: the process that holds a node of `kraft up --ephemeral`.
+    `parent`: the process that holds a node of `kraft up --ephemeral`.
     """
-    if holder is None:  # else SIGHUP means that the holder is gone
+    if parent is None:  # else SIGHUP means that the parent is gone
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node has certificates to read again
     options = _parse(arguments)
     try:
@@ -101,7 +101,7 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
         event_log.configure(
             node_id=config.node_id, level=config.log_level, log_format=config.log_format, stream=sys.stderr
         )
-        systemd = Systemd.of(os.environ if holder is None else {}, os.getpid())
+        systemd = Systemd.of(os.environ if parent is None else {}, os.getpid())
         is_new = options.format_directory and read_meta_properties(config.node_directory) is None
         if is_new:
             _format(config, systemd)
@@ -121,7 +121,7 @@ def main(arguments: Sequence[str], holder: "Holder | None" = None) -> int:
             "insecure.listeners=true: anyone who can reach this node's listeners can read and delete everything"
         )
     try:
-        serve = partial(_serve, config, tls, identity, holder=holder, systemd=systemd, ready_line=options.ready_line)
+        serve = partial(_serve, config, tls, identity, parent=parent, systemd=systemd, ready_line=options.ready_line)
         return _run(config, serve, formation, is_new=is_new)
     except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
         if (message := full_disk_message(error, config)) is not None:
@@ -274,13 +274,13 @@ async def _serve(
     tls: NodeTls,
     identity: MetaProperties,
     formation: Formation | None,
-    holder: "Holder | None",
+    parent: "ParentProcess | None",
     *,
     systemd: Systemd,
     ready_line: str | None,
     is_new: bool,
 ) -> int:
-    process = _Process(config, tls, identity, formation, holder, systemd=systemd, ready_line=ready_line)
+    process = _Process(config, tls, identity, formation, parent, systemd=systemd, ready_line=ready_line)
     try:
         await process.start()
         return await process.run(is_new=is_new)
@@ -295,7 +295,7 @@ class _Process:
         tls: NodeTls,
         identity: MetaProperties,
         formation: Formation | None,
-        holder: "Holder | None",
+        parent: "ParentProcess | None",
         *,
         systemd: Systemd,
         ready_line: str | None,
@@ -314,9 +314,9 @@ class _Process:
         )
         self._listeners: list[HttpListener | KafkaListener] = []
         self._forms_cluster = formation is not None
-        self._holder = holder
+        self._parent = parent
         self._systemd = systemd
-        self._node = Node(config, identity, formation, THIS_MACHINE if holder is None else holder.machine)
+        self._node = Node(config, identity, formation, THIS_MACHINE if parent is None else parent.machine)
         self._node.dynamic_config.observe(self._on_config_change)
         admit_older_brokers(config, tls, lambda: self._node.image)
 
@@ -324,15 +324,15 @@ class _Process:
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._on_signal, number)
-        if self._holder is None:
+        if self._parent is None:
             self._loop.add_signal_handler(signal.SIGHUP, self._certificates.reload)
         config = self._config
         try:
             await self._node.start_quorum()
         except OSError as error:
             raise StartError(_cannot_listen("peer", format_endpoint(*config.peer_listener), error)) from error
-        if self._holder is not None:
-            self._holder.take_orders(self._node)
+        if self._parent is not None:
+            self._parent.take_orders(self._node)
         if self._forms_cluster:
             forget_formation(config.node_directory)
         self._kafka = KafkaContext(self._node, _kafka_settings(config), connections=self._connections)
@@ -351,7 +351,7 @@ class _Process:
     async def _open_kafka_listeners(self) -> dict[str, Endpoint]:
         """Start the listeners; returns the advertised endpoints by name. Requests wait until `_serve_when_ready`."""
         config, advertised = self._config, {}
-        apis = SERVED if self._holder is None else self._holder.failing.served(SERVED)
+        apis = SERVED if self._parent is None else self._parent.failing.served(SERVED)
         for at, public in zip(config.kafka_listeners, config.advertised_kafka, strict=True):
             is_replication = at.name == config.replication_listener
             security = config.listener_security[at.name]
@@ -378,8 +378,8 @@ class _Process:
         from api.http.listener import HttpListener  # noqa: PLC0415 - see above
 
         app = create_app(self._node, _http_settings(self._config, self._tls))
-        if self._holder is not None:
-            app.middlewares.append(self._holder.failing.middleware())
+        if self._parent is not None:
+            app.middlewares.append(self._parent.failing.middleware())
         for at in self._config.http_listeners:
             listener = HttpListener(
                 app,

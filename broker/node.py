@@ -260,7 +260,7 @@ class Node:
         self.condition.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
-            self._run(self.handover.relieve(), "relief")
+            self._run(self.handover.relieve(), "overload handover")
 
     async def stop(self) -> None:
         """Stop all tasks, sync and close the logs; also after a failed start."""

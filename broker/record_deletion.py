@@ -13,7 +13,7 @@ from typing import Final
 from broker.access.changes import audited
 from broker.async_purgatory import AsyncPurgatory
 from broker.errors import OutcomeUnknownError
-from broker.replication.leader_sync_wait import OWN_SYNC_S_MAX, own_syncs
+from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX, wait_for_leader_syncs
 from broker.replication.replica import Replica
 from logstore.log_answers import OffsetOutOfRangeError
 from metadata.image import Image
@@ -43,7 +43,7 @@ async def _delete_records(
 ) -> int:
     deadline_s = asyncio.get_running_loop().time() + timeout_s
     log = replica.log
-    await own_syncs([replica], purgatory, timeout_s=min(timeout_s, OWN_SYNC_S_MAX))
+    await wait_for_leader_syncs([replica], purgatory, timeout_s=min(timeout_s, LEADER_SYNC_S_MAX))
     start_offset = _start_offset(replica, before_offset)
     try:
         log.delete_records_before(start_offset)

@@ -60,9 +60,9 @@ class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
     """A majority of voters followed this controller when it answered, so no other controller was active (S15)."""
     troubles: ClusterTroubles = NO_TROUBLES
     may_hand_over: bool = False
-    """The broker's clients wait, so it must hand its leaderships over (`metadata.deciding.overload_handover`); True in one answer only."""
+    """The broker's clients wait, so it must hand its leaderships over (`overload_handover`); True only once."""
     relieved_ms_ago: bounds.MillisecondsField | None = None
-    """Time since any broker last got `may_hand_over`; None after `relief.PAUSE_MS`."""
+    """Time since any broker last got `may_hand_over`; None after `overload_handover.PAUSE_MS`."""
     applied_by_all: bounds.LogIndexField = 0
     """For a broker that delays its fence: the index that every broker in service has reported as applied."""
 

@@ -1,7 +1,7 @@
 """The immutable state of the cluster after the metadata log was applied up to one index.
 
-`metadata.applying.apply` makes a new image that shares the unchanged parts, so a request can use one image from start to end.
-The mappings are plain dicts; do not write to them.
+`metadata.applying.apply` makes a new image that shares the unchanged parts, so a request can use one image from start
+to end. The mappings are plain dicts; do not write to them.
 
 Invariants: `topic_ids` and `dotted_names` hold exactly the names of `topics`; epochs of a partition never fall (S4).
 """

@@ -1,8 +1,8 @@
 """Requests to the active controller, sent over the peer link (answers: `metadata.answers`).
 
 A request may leave choices open, such as placement; the controller makes them in the command. The types limit sizes
-only: `metadata.deciding.decisions` validates the values. Unknown fields are skipped, so that a newer node can use an older
-controller.
+only: `metadata.deciding.decisions` validates the values. Unknown fields are skipped, so that a newer node can use an
+older controller.
 """
 
 from typing import Annotated, Literal, TypeAlias

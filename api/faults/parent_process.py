@@ -25,7 +25,7 @@ POLL_S: Final = 0.002
 _log: Final = logger()
 
 
-class Holder:
+class ParentProcess:
     """This node's end of the socket, and the faults that it has caused."""
 
     def __init__(self, channel: socket.socket) -> None:
@@ -55,14 +55,14 @@ class Holder:
         except OSError:
             content, pipes = b"", []
         if not content:
-            os._exit(0)  # the holder has ended, and with it the purpose of this node
+            os._exit(0)  # the parent has ended, and with it the purpose of this node
         self._answering = asyncio.get_running_loop().create_task(self._answer(json.loads(content), pipes))
 
     async def _answer(self, order: dict[str, Any], pipes: list[int]) -> None:
         answer = {}
         try:
             await self._orders[order.pop("do")](*pipes, **order)
-        except Exception as error:  # noqa: BLE001 - the holder waits for an answer in any case
+        except Exception as error:  # noqa: BLE001 - the parent waits for an answer in any case
             answer = {"error": str(error)}
             if not isinstance(error, ValueError):
                 _log.exception("order failed")

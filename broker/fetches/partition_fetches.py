@@ -22,7 +22,7 @@ from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
-from broker.replication.leader_sync_wait import OWN_SYNC_S_MAX
+from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
 from broker.replication.replica import Replica
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -491,7 +491,7 @@ class _WaitingFetch:
         else:
             if self._is_over and not self._is_late:
                 self._is_late = True
-                self._timer = self._loop.call_later(OWN_SYNC_S_MAX, self.finish)
+                self._timer = self._loop.call_later(LEADER_SYNC_S_MAX, self.finish)
             if self._has_changed:  # since the first step of this reading
                 self.on_change()
 

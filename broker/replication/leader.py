@@ -116,8 +116,8 @@ class PartitionLeader:
         "_state",
         "_waited_for",
         "broker_id",
+        "electable_replicas",
         "has_enough_in_sync",
-        "heirs",
         "high_watermark",
         "leader_epoch",
         "maximal_in_sync_replicas",
@@ -177,7 +177,7 @@ class PartitionLeader:
         return any(
             one.has_left_for(FOLLOWER_AWAY_MS, now_ms=now_ms) or one.is_silent(now_ms=now_ms, for_ms=FOLLOWER_SILENT_MS)
             for one in self._followers.values()
-            if one.broker_id in self.heirs
+            if one.broker_id in self.electable_replicas
         )
 
     def on_follower_left(self, broker_id: int, *, is_disconnected: bool, now_ms: float) -> None:
@@ -401,7 +401,7 @@ class PartitionLeader:
         self._state = state
         self.has_enough_in_sync = len(state.in_sync_replicas) >= state.in_sync_replicas_needed(min_in_sync_replicas)
         """Whether acks=all writes are admitted and the high watermark moves; otherwise NOT_ENOUGH_REPLICAS (S2)."""
-        self.heirs = {*state.in_sync_replicas, *state.eligible_leader_replicas} - {self.broker_id}
+        self.electable_replicas = {*state.in_sync_replicas, *state.eligible_leader_replicas} - {self.broker_id}
         """The other replicas that may be elected."""
 
     def _take_membership(self) -> None:

@@ -14,12 +14,12 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.errors import OutcomeUnknownError
 from broker.replication.replica import Replica
 
-OWN_SYNC_S_MAX: Final = 5.0
+LEADER_SYNC_S_MAX: Final = 5.0
 """A disk that takes longer is about to fail; the answer then has only synced records."""
 
 
-async def own_syncs(
-    replicas: Iterable[Replica], purgatory: AsyncPurgatory, *, timeout_s: float = OWN_SYNC_S_MAX
+async def wait_for_leader_syncs(
+    replicas: Iterable[Replica], purgatory: AsyncPurgatory, *, timeout_s: float = LEADER_SYNC_S_MAX
 ) -> None:
     """Wait until all records that lack only a sync are readable, at most `timeout_s`; not for lost leaderships."""
     due = [(one, end) for one in replicas if (end := one.end_once_synced) > one.high_watermark]

@@ -76,7 +76,7 @@ class Replica(ReplicaRole):
         needs_all = acks == ACKS_ALL
         try:
             leader = self._require_leader()
-            if leader.heirs or needs_all or self._holds_writes:  # else there is nothing to refuse
+            if leader.electable_replicas or needs_all or self._holds_writes:  # else there is nothing to refuse
                 check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
         except RefusedError:
             self._note_refused(buffer)

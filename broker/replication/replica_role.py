@@ -103,7 +103,7 @@ class ReplicaRole:
 
     @property
     def end_once_synced(self) -> int:
-        """The high watermark after a sync of the leader's log (see `own_syncs`)."""
+        """The high watermark after a sync of the leader's log (see `wait_for_leader_syncs`)."""
         leader, log = self._leader, self.log
         if leader is None or log.durable_end_offset == log.log_end_offset:
             return log.high_watermark
@@ -131,7 +131,7 @@ class ReplicaRole:
     @property
     def may_be_replaced(self) -> bool:
         """As `is_cut_off`, but also while followers seem to fetch: their requests may be from before a pause."""
-        return self._leader is not None and bool(self._leader.heirs) and not self._context.is_up_to_date()
+        return self._leader is not None and bool(self._leader.electable_replicas) and not self._context.is_up_to_date()
 
     def follower_states(self) -> tuple[FollowerState, ...]:
         """The leader's view of its followers; empty on followers."""

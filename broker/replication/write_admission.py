@@ -16,7 +16,11 @@ def is_cut_off(leader: PartitionLeader, context: ReplicaContext) -> bool:
 
     Never true if no other replica is in sync or eligible, since no other broker can be elected then.
     """
-    return bool(leader.heirs) and not context.has_live_session() and leader.is_deserted(context.clock.monotonic_ms())
+    return (
+        bool(leader.electable_replicas)
+        and not context.has_live_session()
+        and leader.is_deserted(context.clock.monotonic_ms())
+    )
 
 
 def check_write(

@@ -1,4 +1,4 @@
-"""One node of an ephemeral cluster: its process, and the socket over which it gets orders (`api/faults/parent_process.py`)."""
+"""One node of an ephemeral cluster: its process, and the socket for its orders (`api/faults/parent_process.py`)."""
 
 import json
 import os

@@ -31,7 +31,7 @@ from metadata.deciding.decisions import DecidedRequest, decide
 from metadata.deciding.elections import Election, SettledTopics, elect
 from metadata.deciding.hold import Hold
 from metadata.deciding.leader_balance import preferred_elections
-from metadata.deciding.overload_handover import Relief
+from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import judge
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image, Topic
 from metadata.requests import Heartbeat, RegistrationRequest
@@ -83,7 +83,7 @@ class Controller:
         self._settled = SettledTopics()
         self._election = Election()
         self._balanced_ms = 0
-        self._relief = Relief()
+        self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
         self.hold = Hold(settings.session_timeout_ms)
 
@@ -96,7 +96,7 @@ class Controller:
         assert image.applied_index >= 0
         self._sessions.clear()
         self.hold.clear()
-        self._relief = Relief()
+        self._overload_handover = OverloadHandover()
         self._silent_since_ms = dict(silent_since_ms or {})
         self._proposed_ms.clear()
         self._elected_for = self._upgraded_ms = None
@@ -192,14 +192,14 @@ class Controller:
             report=heartbeat.report,
         )
         report = heartbeat.report
-        may_hand_over = report is not None and self._relief.grant(broker.broker_id, report, now_ms=now_ms)
+        may_hand_over = report is not None and self._overload_handover.grant(broker.broker_id, report, now_ms=now_ms)
         return HeartbeatAnswer(
             index=image.applied_index,
             is_caught_up=heartbeat.applied_index >= broker.epoch,
             is_fenced=broker.fenced,
             should_shut_down=broker.fenced and heartbeat.wants_shutdown,
             may_hand_over=may_hand_over,
-            relieved_ms_ago=self._relief.ms_ago(now_ms),
+            relieved_ms_ago=self._overload_handover.ms_ago(now_ms),
             applied_by_all=self._applied_by_all(image) if heartbeat.delays_fence else 0,
         )
 
@@ -299,7 +299,7 @@ class Controller:
         if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
             return
         usable, reports = set(self.usable_brokers(image, now_ms)) - self._full_brokers(), self._sessions
-        able = [b for b in usable if self._relief.may_lead_more(b, reports[b].report, now_ms=now_ms)]
+        able = [b for b in usable if self._overload_handover.may_lead_more(b, reports[b].report, now_ms=now_ms)]
         changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
         if len(changes) < MAX_CHANGES_PER_COMMAND:
             self._balanced_ms = now_ms

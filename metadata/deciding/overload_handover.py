@@ -1,7 +1,7 @@
 """Decide when an overwhelmed broker may hand its leaderships over (pure).
 
 At most one broker every `PAUSE_MS`, since its clients follow their partitions and may overwhelm the next broker too.
-Heartbeats and their answers carry the time of the last relief, so that a new controller keeps the pause. The broker
+Heartbeats and their answers carry the time of the last handover, so that a new controller keeps the pause. The broker
 itself requests the elections.
 """
 
@@ -12,7 +12,7 @@ from metadata.broker_reports import BrokerReport, is_overwhelmed
 PAUSE_MS: Final = 300_000
 
 
-class Relief:
+class OverloadHandover:
     """The state of one active controller; `now_ms` is monotonic time."""
 
     def __init__(self) -> None:
@@ -30,11 +30,11 @@ class Relief:
         return True
 
     def may_lead_more(self, broker_id: int, report: BrokerReport | None, *, now_ms: int) -> bool:
-        """False while the broker is overwhelmed, and for `PAUSE_MS` after its relief: its clients would follow it."""
+        """False while the broker is overwhelmed, and for `PAUSE_MS` after its handover: its clients would follow it."""
         return not is_overwhelmed(report) and (broker_id != self._relieved_id or self._pause_is_over(now_ms))
 
     def ms_ago(self, now_ms: int) -> int | None:
-        """Time since the last relief; None after `PAUSE_MS`."""
+        """Time since the last handover; None after `PAUSE_MS`."""
         return None if self._last_ms is None or self._pause_is_over(now_ms) else now_ms - self._last_ms
 
     def _pause_is_over(self, now_ms: int) -> bool:

@@ -17,7 +17,7 @@ from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolat
 from api.http.routing.leading import Target, at_leader
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.replication.fetched import Fetched
-from broker.replication.leader_sync_wait import own_syncs
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from logstore.log_answers import LogSlice, OffsetOutOfRangeError
 from wire.errors import ErrorCode, RefusedError
 
@@ -174,7 +174,7 @@ def start_of(replica: Replica, wanted: FetchQuery) -> int:
 async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery, leader: Broker) -> Batches:
     start = start_of(replica, wanted)
     if wanted.max_bytes == 0 or start >= replica.high_watermark:
-        await own_syncs([replica], context.node.purgatory)
+        await wait_for_leader_syncs([replica], context.node.purgatory)
         start = start_of(replica, wanted)
     if wanted.max_bytes == 0:
         fetched = _offsets_only(replica, start)

@@ -6,17 +6,14 @@ from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRIT
 from api.http.access.quotas import READS, WRITES
 from api.http.atomic import atomic_batches, bodies
 from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH
-from api.http.reads import consume, schema_registry
-from api.http.reads import partition_records as fetch
-from api.http.reads import record_rendering as fetched_records
+from api.http.reads import consume, partition_records, record_rendering, schema_registry
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
-from api.http.writes import records, records_batch, records_v2, records_v3
-from api.http.writes import request_writes as producing
+from api.http.writes import records, records_batch, records_v2, records_v3, request_writes
 from api.http.writes.idempotence import ABOUT_HEADERS
 
 _RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
@@ -46,7 +43,7 @@ _READ_ERRORS: Final = {
     416: "the partition does not have the offset: `earliest_offset` and `latest_offset` are its bounds",
     422: "the next record does not fit the `format`: continue at `next_offset`",
 }
-_STREAM: Final = fetched_records.FetchedRecord | events.StreamEvent
+_STREAM: Final = record_rendering.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
@@ -62,7 +59,7 @@ def _writes() -> list[Route]:
             needs=WRITE_TOPIC,
             name="produceRecordsBatch",
             summary="Write many records, each with its own outcome.",
-            query=producing.ProduceQuery,
+            query=request_writes.ProduceQuery,
             headers=ABOUT_HEADERS,
             body=records_v3.ProduceBatchRequest,
             example={"entries": [{"id": "1", **_RECORD}, {"id": "2", "value": {"type": "STRING", "data": "text"}}]},
@@ -136,18 +133,18 @@ def _reads() -> list[Route]:
         Route(
             "GET",
             PARTITION + "/records",
-            fetch.get_records,
+            partition_records.get_records,
             needs=READ_TOPIC,
             name="fetchRecords",
             summary="Read records of a partition, by offset or by time.",
             about="Continue at `next_offset`, which the header `Stream-Next-Offset` has too.",
-            query=fetch.RecordsQuery,
+            query=partition_records.RecordsQuery,
             answer_headers=ABOUT_FETCH,
             answers={
                 200: {
-                    JSON: fetched_records.FetchedRecords,
-                    NDJSON: fetched_records.FetchedRecord,
-                    MSGPACK: fetched_records.PackedFetchedRecords,
+                    JSON: record_rendering.FetchedRecords,
+                    NDJSON: record_rendering.FetchedRecord,
+                    MSGPACK: record_rendering.PackedFetchedRecords,
                     RECORD_BATCH: bytes,
                 }
             },

@@ -13,7 +13,7 @@ from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.route import Route
 from api.http.topics import partition_listing
 from api.http.topics.partition_resources import PartitionDataList
-from api.http.writes import producer_ids as producers
+from api.http.writes import producer_ids
 
 
 def routes() -> list[Route]:
@@ -35,15 +35,15 @@ def _cluster_wide() -> list[Route]:
         Route(
             "POST",
             CLUSTER + "/producers",
-            producers.post_producers,
+            producer_ids.post_producers,
             needs=WRITE_ANY_TOPIC,
             name="createProducer",
             summary="Get the id and epoch of an idempotent producer, or raise its epoch.",
             about="Sequences start at 0 with each epoch, and records of older epochs are refused.",
-            body=producers.KnownProducer,
+            body=producer_ids.KnownProducer,
             body_is_optional=True,
             example={},
-            answers={200: producers.ProducerData},
+            answers={200: producer_ids.ProducerData},
         ),
         Route(
             "POST",

@@ -15,13 +15,13 @@ from api.http.access.needs import (
 from api.http.access.quotas import READS, WRITES
 from api.http.cluster import brokers
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, PLAIN_V1, PLAIN_V2
-from api.http.reads import partition_records as fetch
+from api.http.reads import partition_records
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.reads.record_rendering import BinaryFetchedRecordV2, JsonFetchedRecordV2, PackedFetchedRecord
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
-from api.http.writes import request_writes as producing
+from api.http.writes import request_writes
 from api.http.writes.idempotence import ABOUT_HEADERS
 from api.http.writes.records_v2 import BinaryRecords, JsonRecords, OffsetsV2, PackedRecords
 from metadata.access.acls import Operation
@@ -112,7 +112,7 @@ def _records() -> list[Route]:
                 name=name,
                 summary=f"Write records to a {what}.",
                 about="If only some of them fail, the answer is 200, and each of these has an `error_code`.",
-                query=producing.ProduceQuery,
+                query=request_writes.ProduceQuery,
                 headers=ABOUT_HEADERS,
                 body={**in_json, BINARY_V2: BinaryRecords, MSGPACK: PackedRecords},
                 example={"records": [{"key": "k", "value": {"n": 1}}]},
@@ -134,7 +134,7 @@ def _records() -> list[Route]:
             name="fetchRecordsV2",
             summary="Read records of a partition.",
             about="Continue at the offset in the header `Stream-Next-Offset`.",
-            query=fetch.ReadQuery,
+            query=partition_records.ReadQuery,
             answer_headers=ABOUT_FETCH,
             answers={
                 200: {

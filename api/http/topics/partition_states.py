@@ -19,7 +19,7 @@ from msgspec import Struct
 from api.http.protocol.errors import ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
-from broker.replication.leader_sync_wait import own_syncs
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from broker.steps import Pace
 from metadata.image import Broker, Topic
@@ -100,7 +100,7 @@ async def partition_states(
         else:
             with suppress(RefusedError):
                 here.append((topic, partition, node.replica(topic.topic_id, partition)))
-    await own_syncs([replica for _, _, replica in here], node.purgatory, timeout_s=SYNC_TIMEOUT_S)
+    await wait_for_leader_syncs([replica for _, _, replica in here], node.purgatory, timeout_s=SYNC_TIMEOUT_S)
     states: States = {
         (one.topic_name, one.partition_id): one for one in await pace.collect(starmap(_local_state, here))
     }

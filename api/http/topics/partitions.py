@@ -28,7 +28,7 @@ from api.http.topics.partition_resources import (
     replica_resource,
 )
 from api.http.topics.partition_states import StateQuery, States, partition_states, states_reply
-from broker.replication.leader_sync_wait import own_syncs
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from metadata.image import Broker, Topic
 
@@ -177,7 +177,7 @@ async def offsets_at_leader(
     """Return the offsets as the partition's leader reports them, and that leader."""
 
     async def locally(replica: Replica, leader: Broker) -> tuple[dict[str, Any], Broker]:
-        await own_syncs([replica], context.node.purgatory)
+        await wait_for_leader_syncs([replica], context.node.purgatory)
         return _offsets_of(replica, topic, partition, timestamp_ms, committed_only=isolation == READ_COMMITTED), leader
 
     async def remotely(leader: Broker) -> tuple[dict[str, Any], Broker]:

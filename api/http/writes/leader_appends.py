@@ -67,7 +67,7 @@ class ProduceOptions(NamedTuple):
     """For an idempotent produce: the producer and sequence of its batch."""
 
 
-class AppendResult(NamedTuple):
+class AppendedRecords(NamedTuple):
     """The offsets of appended records; `timestamp_ms` is -1 if each record kept its own."""
 
     base_offset: int
@@ -188,7 +188,7 @@ def _record_too_large_error(batch: bytearray, limit_bytes: int) -> ApiError:
 
 async def append_batches(
     context: Context, topic: Topic, partition: int, batches: bytearray, options: ProduceOptions
-) -> AppendResult:
+) -> AppendedRecords:
     """Append at the leader within `options.timeout_ms`, also after a change of leader."""
     clock = asyncio.get_running_loop().time
     started, started_ms = clock(), now_ms()
@@ -206,7 +206,7 @@ async def append_batches(
         correct_after_clock_change(batches, wall_ms=wall_ms, expected_ms=expected_ms)
         return wall_ms
 
-    async def locally(replica: Replica, leader: Broker) -> AppendResult:
+    async def locally(replica: Replica, leader: Broker) -> AppendedRecords:
         wall_ms = correct_times()
         # An append writes offsets into the bytes, but a retry must send the original ones.
         buffer = bytearray(batches) if is_idempotent else batches
@@ -217,11 +217,11 @@ async def append_batches(
             expected_offset=options.expected_offset,
             checked=await check_if_long(buffer, replica.log.config, now_ms=wall_ms),
         )
-        return AppendResult(
+        return AppendedRecords(
             appended.base_offset, appended.last_offset, appended.timestamp_ms, leader, appended.is_duplicate
         )
 
-    async def remotely(leader: Broker) -> AppendResult:
+    async def remotely(leader: Broker) -> AppendedRecords:
         correct_times()
         query = {"acks": str(options.acks), "timeout": str(left_ms())}
         if options.expected_offset is not None:
@@ -250,10 +250,10 @@ async def append_batches(
         held.change_body(-len(batches))
 
 
-def _decode_receipt(answer: ForwardedAnswer, leader: Broker) -> AppendResult:
+def _decode_receipt(answer: ForwardedAnswer, leader: Broker) -> AppendedRecords:
     try:
         receipt = _receipt_decoder.decode(answer.body)
     except msgspec.DecodeError:
         message = f"broker {leader.broker_id} took the records, but its answer cannot be read"
         raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
-    return AppendResult(receipt.base_offset, receipt.last_offset, receipt.timestamp, leader, receipt.duplicate)
+    return AppendedRecords(receipt.base_offset, receipt.last_offset, receipt.timestamp, leader, receipt.duplicate)

@@ -21,7 +21,7 @@ from api.http.routing.paths import check_partition, is_forwarded, leader_headers
 from api.http.writes.idempotence import one_named_partition, producer_stamp
 from api.http.writes.leader_appends import (
     ACKS,
-    AppendResult,
+    AppendedRecords,
     ProduceOptions,
     append_batches,
     build_batches,
@@ -266,7 +266,7 @@ async def _batches_of(produce: Produce, indexes: list[int], records: Sequence[Re
     return await build_batches(produce.context, produce.topic, wanted, records_bytes_max=2**62)
 
 
-def _store_result(written: WriteResult, group: list[int], appended: AppendResult) -> None:
+def _store_result(written: WriteResult, group: list[int], appended: AppendedRecords) -> None:
     offsets, times = written.offsets, written.append_times_ms
     assert isinstance(offsets, list)
     assert isinstance(times, list)

@@ -5,7 +5,7 @@
 (KIP-405, KIP-1005, KIP-1023), answered as by Kafka without tiering. 10: a timeout, which has no effect.
 
 Consumers see the log up to the high watermark, followers (replica_id from 0 on) and debuggers (-2) up to its end. If
-only the leader's own fsync holds back the high watermark, a consumer's request for the end waits for it (`own_syncs`).
+only the leader's own fsync holds back the high watermark, a consumer's request for the end waits for it.
 With read_committed a consumer sees the log up to the last stable offset.
 """
 
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from api.kafka.context import Caller
 from api.kafka.leaders import NO_EPOCH, code_by_name, led_replica, topic_by_name
 from api.kafka.records.fetch import READ_COMMITTED
-from broker.replication.leader_sync_wait import own_syncs
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -65,7 +65,7 @@ def handle(
 
 
 async def _answer_later(finder: "_OffsetFinder", request: ListOffsetsRequest) -> ListOffsetsResponse:
-    await own_syncs(finder.unsynced, finder.caller.listener.context.node.purgatory)
+    await wait_for_leader_syncs(finder.unsynced, finder.caller.listener.context.node.purgatory)
     return _answer(finder, request)
 
 

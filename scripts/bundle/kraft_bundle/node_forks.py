@@ -61,10 +61,10 @@ def fork_node(
 
 
 def _run(arguments: Sequence[str], channel: socket.socket) -> int:
-    from api.faults.parent_process import Holder  # noqa: PLC0415 - imported long ago, by `import_all`
+    from api.faults.parent_process import ParentProcess  # noqa: PLC0415 - imported long ago, by `import_all`
     from api.server import main  # noqa: PLC0415 - as above
 
-    return main(arguments, Holder(channel))
+    return main(arguments, ParentProcess(channel))
 
 
 def _detach(log_file: Path) -> None:

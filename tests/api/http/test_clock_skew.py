@@ -5,7 +5,7 @@ import time
 import pytest
 
 from api.http.routing.forwarding import FORWARDED, SENT_MS
-from api.http.writes import leader_appends as appending
+from api.http.writes import leader_appends
 from wire.record_batch import build_batch
 
 DAY_MS = 24 * 3600 * 1000
@@ -43,7 +43,7 @@ async def test_a_time_from_before_the_clock_was_set_back_is_corrected(api, monke
     await api.topic()
     right_ms = time.time_ns() // 1_000_000
     shown = iter([right_ms + MONTH_MS])
-    monkeypatch.setattr(appending, "now_ms", lambda: next(shown, right_ms))
+    monkeypatch.setattr(leader_appends, "now_ms", lambda: next(shown, right_ms))
     batch = bytes(build_batch([(None, b"v", (), right_ms + MONTH_MS - 5)]))
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", "/v3/clusters/-/topics/t/partitions/0/records", data=batch, headers=headers)

@@ -3,7 +3,7 @@
 import pytest
 
 from api.http.protocol import json_guard, long_lists
-from api.http.reads import record_rendering as fetched_records
+from api.http.reads import record_rendering
 from wire.record_batch import build_batch
 
 C = "/v3/clusters/-"
@@ -61,7 +61,7 @@ async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encod
 
 
 async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
-    monkeypatch.setattr(fetched_records, "ANSWER_WEIGHT_MAX", 100)
+    monkeypatch.setattr(record_rendering, "ANSWER_WEIGHT_MAX", 100)
     await api.topic()
     values = [f"{number:100}" for number in range(3000)]
     await api("POST", "/topics/t", json={"records": [{"value": value} for value in values]})

@@ -14,7 +14,7 @@ from broker.clock import SystemClock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.record_deletion import delete_records
 from broker.replication.leader import FOLLOWER_GONE_MS
-from broker.replication.leader_sync_wait import own_syncs
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, Replica
 from broker.replication.replica_context import ReplicaContext
 from logstore.flusher import Flusher
@@ -163,15 +163,15 @@ async def test_a_reader_of_the_log_end_waits_for_the_leaders_sync(partition: Par
     replica = partition.lead()
     await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)
     assert (0, 1) == (replica.high_watermark, replica.end_once_synced)
-    asking = asyncio.create_task(own_syncs([replica], partition.purgatory))
+    asking = asyncio.create_task(wait_for_leader_syncs([replica], partition.purgatory))
     await asyncio.sleep(0)
     assert not asking.done()
     partition.disk.sync()
     await asking
     assert 1 == replica.high_watermark
     await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
-    await own_syncs([replica], partition.purgatory, timeout_s=0.001)
-    asking = asyncio.create_task(own_syncs([replica], partition.purgatory))
+    await wait_for_leader_syncs([replica], partition.purgatory, timeout_s=0.001)
+    asking = asyncio.create_task(wait_for_leader_syncs([replica], partition.purgatory))
     await asyncio.sleep(0)
     replica.resign()
     await asyncio.wait_for(asking, 20)
