@@ -6,6 +6,8 @@ from contextlib import suppress
 import aiohttp
 import pytest
 
+from api.http.atomic.atomic_write import AtomicWrite
+from api.http.atomic.transactional_ids import TransactionalId
 from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
@@ -15,9 +17,15 @@ from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.clusters import until
 
 
+def is_aborting():
+    """Whether a node still looks for transactions that it left open, or aborts one."""
+    return any(task.get_name() == "abort atomic batch" for task in asyncio.all_tasks())
+
+
 async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
     async with transaction_cluster(tmp_path, size=1) as api:
         await api.ready("t", 1)
+        await until(lambda: not is_aborting())  # the first start would abort what the test opens past the pool
         first = await api.atomic(entry("t", "a"), writer="w", sequence=1)
         await api.open("t", "left", name="__http.node.1.5")
         await api.produce("t", 0, "b")
@@ -27,6 +35,36 @@ async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
         assert 3 == (await api.fetch("t", 0, "offset=2&timeout=60000")).body["records"][0]["offset"]
         assert first.body | {"duplicate": True} == (await api.atomic(entry("t", "a"), writer="w", sequence=1)).body
         assert ["a", "b"] == await api.values("t")
+
+
+@pytest.mark.parametrize("late_step", ["look_up", "abort"])
+async def test_the_aborts_of_a_start_spare_a_new_batch_with_the_same_id(tmp_path, monkeypatch, late_step):
+    """The start looks for the old transaction, or aborts it, only when the new one is about to commit."""
+    is_written, step, commit = asyncio.Event(), getattr(TransactionalId, late_step), AtomicWrite._commit
+    waiting = []
+
+    async def late(one, *arguments):
+        waiting.append(one.name)
+        await is_written.wait()
+        return await step(one, *arguments)
+
+    async def commit_last(*arguments):
+        is_written.set()
+        await until(lambda: not is_aborting())
+        assert await commit(*arguments), "the first attempt commits"
+        return True
+
+    async with transaction_cluster(tmp_path, size=1) as api:
+        await api.ready("t", 1)
+        await until(lambda: not is_aborting())
+        await api.open("t", "left", name="__http.node.1.0")
+        await api.cluster.members[1].stop()
+        monkeypatch.setattr(TransactionalId, late_step, late)
+        monkeypatch.setattr(AtomicWrite, "_commit", commit_last)
+        started = await api.cluster.start_node(1)
+        await until(lambda: started.is_ready and "__http.node.1.0" in waiting)
+        assert 200 == (await api.atomic(entry("t", "new"))).status
+        assert ["new"] == await api.values("t")
 
 
 async def test_a_single_node_needs_no_kafka_listener(tmp_path, monkeypatch):
