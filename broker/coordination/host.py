@@ -120,11 +120,13 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return self._image().topic(self._topic.name) is not None
 
     async def make_topic(self) -> None:
-        """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason if it can't yet."""
+        """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason unless the image has it."""
         if self._creating is None:
             self._creating = self._loop.create_task(self._create(), name=f"create {self._topic.name}")
             self._creating.add_done_callback(self._on_created)
         await asyncio.shield(self._creating)
+        if not self.has_topic:  # another broker has created it, and this broker's image is behind
+            raise _not_available_error(f"{self._topic.name} is being made")
 
     def _on_created(self, task: asyncio.Task[None]) -> None:
         self._creating = None

@@ -12,7 +12,7 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import RefusedError
 from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 from wire.messages.headers import RequestHeader
 
@@ -43,6 +43,5 @@ async def _offsets_partition(node: KafkaNode, group_id: str) -> TransactionParti
     if not node.groups.has_topic:
         await node.groups.make_topic()
     partition = node.groups.partition_of(group_id)
-    if partition is None:
-        raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{OFFSETS_TOPIC} is being created: try again")
+    assert partition is not None, "the topic exists"
     return TransactionPartition(OFFSETS_TOPIC, partition, node.image.topic_ids[OFFSETS_TOPIC])

@@ -9,9 +9,11 @@ from api.http.consumers import consumer_instance, instance_records, instances
 from api.http.protocol.errors import RETRIABLE, ApiError, damaged_range_error
 from broker.groups.classic.member import Joining
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from metadata.requests import CreateTopicRequest
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.test_consumer_instances import Client, instance_of
 from tests.clusters import until
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 
 G = f"{C}/consumer-groups"
@@ -394,3 +396,17 @@ async def test_a_group_of_something_else_is_not_joined(api):
     async with asyncio.timeout(60):
         while not await client.assigned():  # noqa: ASYNC110 - the other end of a socket
             await asyncio.sleep(0.05)  # sleeps: only members are notified
+
+
+async def test_the_first_commit_waits_for_an_offsets_topic_that_another_node_has_just_created(api, monkeypatch):
+    """The controller has the topic before this node's image does."""
+    link = api.cluster.running_nodes[0]._link
+    ask, refusals = link.ask, [RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, "the topic exists")]
+
+    async def refuse_once(request, **options):
+        if isinstance(request, CreateTopicRequest) and refusals:
+            raise refusals.pop()
+        return await ask(request, **options)
+
+    monkeypatch.setattr(link, "ask", refuse_once)
+    assert (200, []) == ((await api.commit("g", {("t", 0): 0})).status, refusals)
