@@ -87,12 +87,13 @@ def main() -> None:
                     found[size].append(taken)
     rows = []
     for size, rounds in found.items():
+        rate = statistics.median(one.rate for one in rounds)
         ratios = sorted(one.rate / alone.rate for one, alone in zip(rounds, found[1], strict=True))
         rows.append(
             {
                 "nodes": size,
-                "MB/s": round(statistics.median(one.rate for one in rounds)),
-                "to one node": round(statistics.median(ratios), 2),
+                "MB/s": round(rate),
+                "to one node": round(rate / statistics.median(alone.rate for alone in found[1]), 2),
                 "lowest": round(ratios[0], 2),
                 "highest": round(ratios[-1], 2),
                 "cores of the nodes": round(statistics.median(one.nodes_cores for one in rounds), 2),

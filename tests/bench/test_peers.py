@@ -51,10 +51,10 @@ def test_an_error_ends_the_bench(count, answer):
         count(answer)
 
 
-@pytest.mark.parametrize(("lower_is_better", "ratio"), [(False, "**2** (1 to 4)"), (True, "**0.5** (0.25 to 1)")])
-def test_a_ratio_is_the_median_of_the_rounds_and_above_1_where_kraft_is_better(monkeypatch, lower_is_better, ratio):
+@pytest.mark.parametrize(("lower_is_better", "ratio"), [(False, "**2** (0.5 to 4)"), (True, "**0.5** (0.25 to 2)")])
+def test_a_ratio_is_that_of_the_medians_shown_and_above_1_where_kraft_is_better(monkeypatch, lower_is_better, ratio):
     monkeypatch.setattr(comparison, "SETTLE_S", 0)
-    values = iter([0, 0, 10, 10, 20, 10, 40, 10])  # the first round warms up
+    values = iter([0, 0, 10, 20, 20, 5, 40, 10])  # the first round warms up
     sides = [
         Side(
             server=Server(name=name, version="1.2", pids=[os.getpid()], port=0),

@@ -26,7 +26,7 @@ from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, Row, compare, ma
 from scripts.bench.peers.rows import ONE_NODE, THREE_NODES, Servers
 
 LEGEND: Final = """\
-Where a ratio is above 1, Kraft is better. It is the median of {rounds}, one a round, with the lowest and highest.
+The figures are medians of {rounds} rounds. Above 1 their ratio favours Kraft; the extremes of single rounds follow it.
 `for the same CPU` compares the work for each second of the servers' CPU time, `syncs first` names who has a record on
 disk before it acknowledges it, and memory is Kraft's / the other's. `JIT` marks a JVM that was not warm yet, with
 the share of its CPU time that still went into compiling."""

@@ -1,7 +1,7 @@
 """Measures the sides of a row by turns, and sets Kraft beside each of the others.
 
-A ratio is that of two measurements of the same round, so that what else the machine does meanwhile falls on both; the
-median of the rounds counts, and the lowest and highest show how far to trust it.
+The ratio is that of the two medians that the table shows. The lowest and highest ratio of a single round, in which
+other load on the machine falls on both sides, show how far to trust it.
 """
 
 import statistics
@@ -118,8 +118,8 @@ def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
         "beside": f"{side.server.name} {side.server.version}".strip() + remark,
         "Kraft": f"{number_text(values[0])} {row.unit}",
         "the other": f"{number_text(values[1])} {row.unit}",
-        "ratio": spread_text(ratios),
-        "for the same CPU": spread_text(for_cpu) if for_cpu else "",
+        "ratio": spread_text(values[1] / values[0] if row.lower_is_better else values[0] / values[1], ratios),
+        "for the same CPU": spread_text(statistics.median(for_cpu), for_cpu) if for_cpu else "",
         "memory, MiB": f"{memory[0]:.0f} / {memory[1]:.0f}",
         "syncs first": syncs.get((row.sides[0].syncs, side.syncs), side.server.name) if row.is_write else "",
     }
@@ -131,9 +131,9 @@ def number_text(value: float) -> str:
     return f"{rounded:,.0f}" if rounded >= 100 else f"{rounded:g}"
 
 
-def spread_text(values: Sequence[float]) -> str:
-    """The median, with the lowest and highest value if there are several: `1.5 (1.2 to 1.7)`."""
-    text = f"**{statistics.median(values):.2g}**"
+def spread_text(ratio: float, values: Sequence[float]) -> str:
+    """The ratio, with the lowest and highest of the rounds if there are several: `1.5 (1.2 to 1.7)`."""
+    text = f"**{ratio:.2g}**"
     return text if len(values) == 1 else f"{text} ({min(values):.2g} to {max(values):.2g})"
 
 
