@@ -19,14 +19,14 @@ from scripts.settings_tables import filled
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted((ROOT / "docs").glob("*.md"))
-LINKING_PAGES = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *PAGES, *sorted(ROOT.glob("tests/*/README.md"))]
+LINKING_PAGES = [*sorted(ROOT.glob("*.md")), *PAGES, *sorted(ROOT.glob("tests/*/README.md"))]
 PAGE_LINES_MAX = 200
 CONFIGURATION = (ROOT / "docs" / "configuration.md").read_text()
 TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
 HTTP = (ROOT / "docs" / "http.md").read_text()
 GROUPS = (ROOT / "docs" / "http-groups.md").read_text()
 KAFKA = (ROOT / "docs" / "kafka.md").read_text()
-ARCHITECTURE = ROOT / "ARCHITECTURE.md"
+INVARIANTS = (ROOT / "docs" / "invariants.md").read_text()
 
 SETTINGS, DEFAULTS = "Settings", "Defaults for all topics"
 COMBINED = {"node_id", "roles", "voters", "peer_listener", "http_listeners", "kafka_listeners"}
@@ -235,9 +235,9 @@ def test_every_link_leads_somewhere(page):
 
 
 def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_that_prove_it():
-    table = rows(ARCHITECTURE.read_text(), "What holds, and where")
-    names = [*(f"S{number}" for number in range(1, 23)), *(f"T{number}" for number in range(1, 6))]
-    assert names == [row[0] for row in table]
+    table = [row for heading in re.findall(r"^## (.*)$", INVARIANTS, re.MULTILINE) for row in rows(INVARIANTS, heading)]
+    assert table
+    assert [] == [row[0] for row in table if not re.fullmatch(r"[A-Z].{60,}\.", row[1]) or "`tests/" not in row[3]]
     silent = [
         f"{path} does not name {row[0]}"
         for row in table
@@ -247,8 +247,11 @@ def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_th
     assert [] == silent
 
 
-def test_the_tests_that_show_a_promise_exist():
-    named = set(re.findall(r"`(tests/[\w/]+\.py)`", "\n".join(page.read_text() for page in PAGES)))
+def test_the_files_that_a_page_names_exist():
+    text = "\n".join(page.read_text() for page in (*PAGES, ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"))
+    named = set(
+        re.findall(r"`((?:api|broker|cli|kraft|logstore|metadata|wire|scripts|tests)/[\w/]+\.(?:py|txt))`", text)
+    )
     assert named
     assert set() == {name for name in named if not (ROOT / name).exists()}
 

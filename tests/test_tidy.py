@@ -20,7 +20,7 @@ PACKAGES = {"api", "broker", "cli", "kraft", "logstore", "metadata", "wire"}
 PURE_PACKAGES = {"metadata", "wire"}
 TOP_LEVEL = PACKAGES | {
     *(".ci", ".gitignore", "scripts", "tests", "docs"),
-    *("pyproject.toml", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "LICENSE"),
+    *("pyproject.toml", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE"),
 }
 
 MODULE_LINES_MAX = 500
@@ -65,6 +65,7 @@ VAGUE_WORDS_LEFT = {
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
 left in `cli`, `kraft` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
+CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STL][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
 
 
@@ -332,6 +333,19 @@ def test_what_has_a_shebang_can_be_run():
                     yield f"{path}: what is run has a shebang and its executable bit (chmod +x), what is not has none"
 
     none_of(unrunnable())
+
+
+def test_a_cited_invariant_is_defined():
+    defined = re.findall(r"^\| ([STL]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
+    assert len(defined) == len(set(defined)), "docs/invariants.md defines a number twice"
+
+    def undefined() -> Iterator[str]:
+        for path in committed():
+            if path.suffix in {".py", ".md", ".txt"}:
+                for name in set(CITED_INVARIANT.findall(text_of(path))) - set(defined):
+                    yield f"{path}: cites {name}: state it in docs/invariants.md, or cite one that is there"
+
+    none_of(undefined())
 
 
 def test_decisions_are_numbered_and_short():
