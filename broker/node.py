@@ -539,7 +539,7 @@ class Node:
             leader_id=self.quorum.leader_id,
             disk_reasons=self._directories.reasons(),
             view=self.condition.view(),
-            broker_defaults=self.config.topic_defaults,
+            broker_defaults=self.topic_defaults,
         )
 
     def _make_replica(self, log: PartitionLog) -> Replica:

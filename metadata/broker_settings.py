@@ -1,9 +1,8 @@
 """The dynamic broker settings, which can change while brokers run, for one broker or for all (KIP-226).
 
 Most are defaults of topic settings. Those hold for the whole cluster, so that all replicas of a partition agree. The
-others are limits of one broker, or settings that Kafka's tools set and brokers ignore. Settings that elections depend
-on (`min.insync.replicas`, unclean elections, `flush.messages`) are not dynamic: a changed default could break what
-leaders acknowledged (S2, S3).
+others are limits of one broker, or settings that Kafka's tools set and brokers ignore. The defaults that elections
+depend on need metadata version 4, since an older controller would elect by its own file (S3).
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ CLUSTER_WIDE: Final = -1
 OF_ELECTIONS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable", "flush.messages"})
 OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follower.replication.throttled.replicas"})
 OF_TOPICS_ONLY: Final = frozenset({"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"})
-NOT_BROKER_WIDE: Final = OF_ELECTIONS | OF_REPLICAS | OF_TOPICS_ONLY
+NOT_BROKER_WIDE: Final = OF_REPLICAS | OF_TOPICS_ONLY
 THREADS: Final = "One event loop serves all clients."
 NO_REMOTE_STORAGE: Final = "There is no remote storage."
 NO_LOGINS: Final = "There is no Kerberos, and brokers know each other by their certificates."
@@ -106,7 +105,10 @@ def _without_feature(reason: str, kind: ConfigType, defaults: Mapping[str, str])
 
 
 def _topic_default(config: TopicConfig) -> DynamicSetting:
-    return DynamicSetting(replace(config, name=config.broker_key), config.name, is_of_one_broker=False)
+    version = OPERATIONS_METADATA_VERSION if config.name in OF_ELECTIONS else FIRST_METADATA_VERSION
+    return DynamicSetting(
+        replace(config, name=config.broker_key), config.name, is_of_one_broker=False, metadata_version=version
+    )
 
 
 # fmt: off
@@ -224,6 +226,11 @@ def dynamic_topic_defaults(broker_configs: Mapping[int, Configs]) -> dict[str, s
         if setting is not None and setting.topic_key is not None:
             found[setting.topic_key] = value
     return found
+
+
+def topic_defaults(stated: Mapping[str, str], broker_configs: Mapping[int, Configs]) -> dict[str, str]:
+    """The defaults of topic settings in force, by topic key: dynamic ones, else those `stated` in a node's file."""
+    return {**stated, **dynamic_topic_defaults(broker_configs)}
 
 
 def throttle_bytes_per_s(image: Image, broker_id: int) -> int | None:

@@ -194,11 +194,14 @@ class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
     """Set and delete dynamic settings of one broker, or of all (-1).
 
     Precondition: the broker is registered and ends up with at most `MAX_CONFIGS` settings.
+
+    `min_in_sync_replicas` is the new default in force, as in `AlterTopicConfigs`; only from metadata version 4 on.
     """
 
     broker_id: bounds.OptionalBrokerIdField
     set_configs: Configs
     deleted_configs: Annotated[tuple[bounds.ConfigNameField, ...], Meta(max_length=bounds.MAX_CONFIGS)]
+    min_in_sync_replicas: Annotated[int, Meta(ge=1, le=MAX_INT32)] | UnsetType = UNSET
 
 
 class SetMetadataVersion(_Command, frozen=True, kw_only=True):

@@ -14,6 +14,9 @@ from typing import Final
 from metadata.integers import MAX_INT32, MAX_INT64
 from wire.errors import ErrorCode, RefusedError
 
+MIN_IN_SYNC: Final = "min.insync.replicas"
+"""The name of the topic setting, and of its default for all brokers."""
+
 
 class ConfigType(StrEnum):
     """Kafka's type names."""
@@ -317,7 +320,7 @@ def in_force(name: str, configs: Mapping[str, str], broker_defaults: Mapping[str
 
 def min_in_sync_replicas(configs: Mapping[str, str], broker_defaults: Mapping[str, str]) -> int:
     """`min.insync.replicas` in force, not yet capped at the number of replicas (S2)."""
-    return int(in_force("min.insync.replicas", configs, broker_defaults))
+    return int(in_force(MIN_IN_SYNC, configs, broker_defaults))
 
 
 def allows_unclean_election(configs: Mapping[str, str], broker_defaults: Mapping[str, str]) -> bool:

@@ -23,10 +23,8 @@ _DEFAULTS: Final = {
     "cordoned.log.dirs": "",
     "listener.security.protocol.map": "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
     "listeners": None,
-    "log.flush.interval.messages": None,
     "max.connection.creation.rate": str(MAX_INT32),
     "max.connections.per.ip.overrides": "",
-    "min.insync.replicas": None,
     "principal.builder.class": "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
     "sasl.enabled.mechanisms": None,
     "sasl.jaas.config": None,
@@ -48,7 +46,6 @@ _DEFAULTS: Final = {
     "ssl.truststore.location": None,
     "ssl.truststore.password": None,
     "ssl.truststore.type": "PEM",
-    "unclean.leader.election.enable": None,
 }
 """By name, the value in force if DescribeConfigs has none."""
 _OF_JAVA_STORES: Final = ("ssl.keystore.password", "ssl.truststore.password")

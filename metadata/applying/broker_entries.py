@@ -8,6 +8,7 @@ from msgspec import structs
 
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.topic_entries import with_default_min_in_sync_replicas
 from metadata.bounds import MAX_CONFIGS
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.commands import (
@@ -109,7 +110,11 @@ def alter_configs(image: Image, index: int, command: AlterBrokerConfigs) -> Appl
         return ApplyResult(image, NOTHING, Done(index=index))
     others = {b: kept for b, kept in image.broker_configs.items() if b != broker_id}
     after = structs.replace(image, broker_configs={**others, broker_id: configs} if configs else others)
-    return ApplyResult(after, Delta(broker_configs_changed=True), Done(index=index))
+    delta = Delta(broker_configs_changed=True)
+    if isinstance(command.min_in_sync_replicas, int):
+        after, partitions = with_default_min_in_sync_replicas(after, command.min_in_sync_replicas)
+        delta = structs.replace(delta, changed_partitions=partitions)
+    return ApplyResult(after, delta, Done(index=index))
 
 
 def fence(image: Image, index: int, command: FenceBroker) -> ApplyResult:

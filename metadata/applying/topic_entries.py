@@ -22,6 +22,7 @@ from metadata.commands import (
 )
 from metadata.delta import NOTHING, Delta
 from metadata.image import Image, Partition, Topic
+from metadata.topic_configs import MIN_IN_SYNC
 from metadata.topic_names import check_name_is_free
 from wire.errors import ErrorCode, RefusedError
 
@@ -90,6 +91,19 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
     return ApplyResult(
         _with_topic(image, structs.replace(topic, configs=configs, partitions=partitions)), delta, Done(index=index)
     )
+
+
+def with_default_min_in_sync_replicas(image: Image, minimum: int) -> tuple[Image, dict[UUID, frozenset[int]]]:
+    """The image with a new minimum for the topics that have none of their own, and the partitions that changed."""
+    changed = {
+        topic_id: structs.replace(
+            topic, partitions=tuple(_with_min_in_sync_replicas(partition, minimum) for partition in topic.partitions)
+        )
+        for topic_id, topic in image.topics.items()
+        if MIN_IN_SYNC not in topic.configs
+    }
+    indexes = {topic_id: frozenset(range(len(topic.partitions))) for topic_id, topic in changed.items()}
+    return structs.replace(image, topics={**image.topics, **changed}), indexes
 
 
 def _with_min_in_sync_replicas(partition: Partition, min_in_sync_replicas: int) -> Partition:

@@ -7,6 +7,8 @@ that is no list. Invariant: the values in a command are valid and in canonical f
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from metadata import broker_settings, topic_configs
 from metadata.answers import AdminAnswer, Done
 from metadata.bounds import MAX_CONFIGS
@@ -15,7 +17,7 @@ from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
-from metadata.topic_configs import ConfigType
+from metadata.topic_configs import MIN_IN_SYNC, ConfigType
 from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -37,17 +39,14 @@ class ConfigChanges(NamedTuple):
 def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) -> AlterTopicConfigs | AdminAnswer:
     """The command, or the answer where nothing changes."""
     topic = find_topic_by_name(context.image, request.name)
-    defaults = context.policy.broker_defaults
-    with_dynamic = {**defaults, **broker_settings.dynamic_topic_defaults(context.image.broker_configs)}
-    changes = topic_config_changes(
-        request.changes, lambda name: topic_configs.in_force(name, topic.configs, with_dynamic)
-    )
+    defaults = context.topic_defaults
+    changes = topic_config_changes(request.changes, lambda name: topic_configs.in_force(name, topic.configs, defaults))
     if request.replaces:
         changes = _delete_unnamed(changes, topic.configs)
     after = changes.after(topic.configs)
     if request.validate_only or after == topic.configs:
         return Done(index=context.image.applied_index)
-    touched = "min.insync.replicas" in changes.to_set or "min.insync.replicas" in changes.to_delete
+    touched = MIN_IN_SYNC in changes.to_set or MIN_IN_SYNC in changes.to_delete
     return AlterTopicConfigs(
         topic_id=topic.topic_id,
         set_configs=changes.to_set,
@@ -80,9 +79,14 @@ def alter_broker_configs(
         check_setting(context.image, name, broker_settings.DYNAMIC_SETTINGS[name].metadata_version)
     if request.replaces:
         changes = _delete_unnamed(changes, configs)
-    if request.validate_only or changes.after(configs) == configs:
+    after = changes.after(configs)
+    if request.validate_only or after == configs:
         return Done(index=context.image.applied_index)
-    return AlterBrokerConfigs(broker_id=broker_id, set_configs=changes.to_set, deleted_configs=changes.to_delete)
+    command = AlterBrokerConfigs(broker_id=broker_id, set_configs=changes.to_set, deleted_configs=changes.to_delete)
+    if after.get(MIN_IN_SYNC) == configs.get(MIN_IN_SYNC):
+        return command
+    minimum = topic_configs.min_in_sync_replicas(after, context.policy.broker_defaults)
+    return structs.replace(command, min_in_sync_replicas=minimum)
 
 
 def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[str], str]) -> ConfigChanges:

@@ -17,6 +17,7 @@ from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, Re
 from metadata.applying.broker_entries import unfenced_broker
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.broker_reports import BrokerReport, ClusterTroubles, full_disks_of, troubles_of
+from metadata.broker_settings import topic_defaults
 from metadata.commands import (
     BeginControlledShutdown,
     ChangePartitions,
@@ -33,7 +34,7 @@ from metadata.deciding.hold import Hold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import judge
-from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image, Topic
+from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image
 from metadata.requests import Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
@@ -79,7 +80,7 @@ class Controller:
         self._activated_ms = 0
         self._silent_since_ms: dict[int, int] = {}
         self._proposed_ms: dict[Command, int] = {}
-        self._elected_for: tuple[Mapping[UUID, Topic], Mapping[int, Broker]] | None = None
+        self._elected_for: Image | None = None
         self._settled = SettledTopics()
         self._election = Election()
         self._balanced_ms = 0
@@ -335,18 +336,20 @@ class Controller:
 
     def _elect(self, image: Image) -> Election:
         """`elect`, skipping the topics that were settled at the last call."""
-        if self._elected_for is None or self._elected_for[1] is not image.brokers:
+        last = self._elected_for
+        if last is None or last.brokers is not image.brokers:
             self._settled = SettledTopics()
-        elif self._elected_for[0] is image.topics:
+        elif last.topics is image.topics and last.broker_configs is image.broker_configs:
             return self._election
         self._election = self._elect_with(image, image.brokers, self._settled)
-        self._elected_for = (image.topics, image.brokers)
+        self._elected_for = image
         return self._election
 
     def _elect_with(
         self, image: Image, brokers: Mapping[int, Broker], settled: SettledTopics | None = None
     ) -> Election:
-        return elect(image, brokers, self._settings.topics.broker_defaults, settled, full=self._full_brokers())
+        defaults = topic_defaults(self._settings.topics.broker_defaults, image.broker_configs)
+        return elect(image, brokers, defaults, settled, full=self._full_brokers())
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
         """False for `proposal_retry_ms` after the same command was proposed."""

@@ -2,9 +2,11 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from uuid import UUID
 
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
+from metadata.broker_settings import topic_defaults
 from metadata.deciding.elections import TopicRules
 from metadata.image import Image, Topic
 from metadata.locations import Locations, location_of
@@ -21,10 +23,10 @@ class TopicPolicy:
     max_partitions_count: int = MAX_PARTITIONS_PER_TOPIC
     """So that a topic fits one command of the metadata log."""
     broker_defaults: Mapping[str, str] = field(default_factory=dict)
-    """The broker-wide values of topic configs, by topic key (`retention.ms`)."""
+    """The values of topic configs in the controller's file, by topic key (`retention.ms`)."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class DecisionContext:
     """The committed image, the live brokers, and a random id."""
 
@@ -46,6 +48,11 @@ class DecisionContext:
         """The usable brokers without a full disk; all usable ones if each has one."""
         return [b for b in self.usable_brokers if b not in self.full_brokers] or self.usable_brokers
 
+    @cached_property
+    def topic_defaults(self) -> Mapping[str, str]:
+        """The values for topics without a setting of their own, by topic key."""
+        return topic_defaults(self.policy.broker_defaults, self.image.broker_configs)
+
     def rules_of(self, topic: Topic) -> TopicRules:
         """The topic's settings that elections depend on."""
-        return TopicRules.of(topic, self.policy.broker_defaults)
+        return TopicRules.of(topic, self.topic_defaults)

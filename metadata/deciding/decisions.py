@@ -136,7 +136,7 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     if not request.internal:
         check_not_internal(request.name, "create")
     check_name_is_free(context.image, request.name)
-    defaults = context.policy.broker_defaults
+    defaults = context.topic_defaults
     set_configs = topic_config_changes(request.configs, lambda name: topic_configs.in_force(name, {}, defaults)).to_set
     if request.replicas_assignments is None:
         assignments = _place_replicas(request, context)

@@ -206,7 +206,7 @@ def upgraded_world():
 
 def test_every_dynamic_setting_of_kafka_can_be_set_and_deleted():
     stated = ["ssl.keystore.type=JKS", "ssl.truststore.type=JKS", "sasl.enabled.mechanisms=GSSAPI"]
-    world, (config, _) = upgraded_world(), load_config(None, {}, [*stated, f"log.flush.interval.messages={MAX_INT64}"])
+    world, (config, _) = upgraded_world(), load_config(None, {}, stated)
     values = kafka_settings.DEFAULTS | {"listeners": "PLAINTEXT://127.0.0.1:9092"}
     for name, scope in kafka_settings.DYNAMIC.items():
         broker_id = 1 if scope == "per-broker" else CLUSTER_WIDE
@@ -222,7 +222,7 @@ def test_a_setting_that_needs_a_restart_takes_only_the_value_in_force():
     for name, value in ((own, "/a.pem"), ("min.insync.replicas", "2"), ("ssl.keystore.password", "secret")):
         alter(world, config, 1, name, value)
     assert {} == world.image.broker_configs
-    for name, value in ((own, "/b.pem"), ("min.insync.replicas", "1"), ("cordoned.log.dirs", "*"), ("node.id", "1")):
+    for name, value in ((own, "/b.pem"), ("listeners", "PLAINTEXT://:1"), ("cordoned.log.dirs", "*"), ("node.id", "1")):
         with pytest.raises(RefusedError, match="can't be changed while brokers run"):
             alter(world, config, 1, name, value)
 

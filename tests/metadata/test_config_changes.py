@@ -5,10 +5,12 @@ import pytest
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults, throttle_bytes_per_s
 from metadata.commands import AlterBrokerConfigs
 from metadata.delta import Delta
+from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterConfigsRequest,
     ConfigChange,
+    SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
     UnregisterBrokerRequest,
 )
@@ -35,6 +37,10 @@ def alter(world: World, *given: tuple[str, str | None, str], **options):
 
 def alter_brokers(world: World, broker_id: int, *given: tuple[str, str | None, str], **options):
     return world.ask(AlterBrokerConfigsRequest(broker_id=broker_id, changes=changes(*given), **options))
+
+
+def upgrade(world: World) -> None:
+    world.ask(SetMetadataVersionRequest(version=OPERATIONS_METADATA_VERSION))
 
 
 def refused(call, *arguments, **options) -> ErrorCode:
@@ -98,18 +104,66 @@ def test_the_same_again_is_no_change(world):
     ("broker_id", "name", "value", "code"),
     [
         (CLUSTER_WIDE, "log.retention.ms", "soon", ErrorCode.INVALID_CONFIG),
-        (CLUSTER_WIDE, "min.insync.replicas", "2", ErrorCode.INVALID_REQUEST),
-        (CLUSTER_WIDE, "unclean.leader.election.enable", "true", ErrorCode.INVALID_REQUEST),
-        (CLUSTER_WIDE, "log.flush.interval.messages", "10", ErrorCode.INVALID_REQUEST),
+        (CLUSTER_WIDE, "min.insync.replicas", "2", ErrorCode.UNSUPPORTED_VERSION),
+        (CLUSTER_WIDE, "unclean.leader.election.enable", "true", ErrorCode.UNSUPPORTED_VERSION),
+        (CLUSTER_WIDE, "log.flush.interval.messages", "10", ErrorCode.UNSUPPORTED_VERSION),
+        (1, "min.insync.replicas", "2", ErrorCode.INVALID_CONFIG),
         (CLUSTER_WIDE, "retention.ms", "10", ErrorCode.INVALID_REQUEST),
         (1, "log.retention.ms", "10", ErrorCode.INVALID_CONFIG),
         (1, RATE, "0", ErrorCode.INVALID_CONFIG),
         (9, RATE, "10", ErrorCode.BROKER_ID_NOT_REGISTERED),
     ],
 )
-def test_what_elections_hang_on_and_what_no_broker_knows_is_refused(world, broker_id, name, value, code):
-    """S2, S3: no change of a default lowers what a leader has promised."""
+def test_what_not_all_brokers_would_apply_is_refused(world, broker_id, name, value, code):
     assert code == refused(alter_brokers, world, broker_id, (name, value, "SET"))
+
+
+@pytest.mark.parametrize("lowering", [("min.insync.replicas", "1", "SET"), ("min.insync.replicas", None, "DELETE")])
+def test_s3_eligible_replicas_follow_the_default_minimum_unless_the_topic_has_its_own(world, lowering):
+    upgrade(world)
+    world.create("own", (1, 2, 3), min_insync_replicas="2")
+    alter_brokers(world, CLUSTER_WIDE, ("min.insync.replicas", "2", "SET"))
+    world.in_sync("t", 1)
+    world.in_sync("own", 1)
+    before = world.image
+    assert (2, 3) == world.partition("t").eligible_leader_replicas
+    alter_brokers(world, CLUSTER_WIDE, lowering)
+    assert () == world.partition("t").eligible_leader_replicas
+    assert before.topic("t").partitions[0].partition_epoch < world.partition("t").partition_epoch
+    assert before.topic("own") is world.image.topic("own")
+    assert Delta.between(before, world.image) == world.history[-1][1]
+
+
+def test_s3_a_topic_that_loses_its_own_minimum_gets_that_of_all_brokers(world):
+    upgrade(world)
+    alter_brokers(world, CLUSTER_WIDE, ("min.insync.replicas", "2", "SET"))
+    alter(world, ("min.insync.replicas", "3", "SET"))
+    world.in_sync("t", 1)
+    alter(world, ("min.insync.replicas", None, "DELETE"))
+    assert (2, 3) == world.partition("t").eligible_leader_replicas
+
+
+def test_a_partition_without_a_leader_gets_one_when_all_topics_allow_unclean_elections(world):
+    upgrade(world)
+    world.in_sync("t", 1)
+    world.die(1)
+    assert [-1] == world.leaders("t")
+    alter_brokers(world, CLUSTER_WIDE, ("unclean.leader.election.enable", "true", "SET"))
+    world.settle()
+    assert [2] == world.leaders("t")
+
+
+@pytest.mark.parametrize(("messages", "leader"), [("1", 2), ("1000", -1)])
+def test_s10_with_a_relaxed_default_of_syncs_a_crashed_replica_is_not_eligible(world, messages, leader):
+    upgrade(world)
+    alter_brokers(
+        world, CLUSTER_WIDE, ("log.flush.interval.messages", messages, "SET"), ("min.insync.replicas", "2", "SET")
+    )
+    world.die(3)
+    world.die(2)
+    world.die(1)
+    world.start(2, incarnation=2, clean=False)
+    assert [leader] == world.leaders("t")
 
 
 def test_the_strictest_throttle_holds(world):

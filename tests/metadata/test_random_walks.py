@@ -10,11 +10,13 @@ import random
 import pytest
 
 from metadata.applying import broker_entries, topic_entries
+from metadata.broker_settings import CLUSTER_WIDE
 from metadata.commands import Proposal
 from metadata.deciding import elections
 from metadata.deciding.controller import Controller
 from metadata.image import Partition
 from metadata.requests import (
+    AlterBrokerConfigsRequest,
     AlterConfigsRequest,
     AlterPartitionRequest,
     ConfigChange,
@@ -52,6 +54,7 @@ class Walk(World):
         super().__init__()
         for broker_id in BROKERS:
             self.restart_broker(broker_id, clean=True)
+        self.upgrade()
         for name, (minimum, flush) in TOPICS.items():
             replicas = [tuple(self.chance.sample(BROKERS, 3)) for _ in range(2)]
             self.create(name, *replicas, min_insync_replicas=minimum, flush_messages=flush)
@@ -210,8 +213,11 @@ class Walk(World):
         self.attempt(ElectLeadersRequest(partitions=partitions, election=election, leader=leader))
 
     def do_minimum(self):
-        minimum = ConfigChange(name="min.insync.replicas", value=self.chance.choice("123"))
-        self.attempt(AlterConfigsRequest(name=self.chance.choice([*TOPICS]), changes=(minimum,)))
+        changes = (ConfigChange(name="min.insync.replicas", value=self.chance.choice([*"123", None, None])),)
+        if self.chance.random() < 0.5:
+            self.attempt(AlterConfigsRequest(name=self.chance.choice([*TOPICS]), changes=changes))
+        else:
+            self.attempt(AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=changes))
 
     def do_another_controller(self):
         self.new_controller()

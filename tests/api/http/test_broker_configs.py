@@ -57,7 +57,7 @@ async def test_settings_are_shown_set_and_deleted(api):
     ):
         refused = await api("PUT", path, json=body)
         assert (status, True) == (refused.status, said in refused.body["message"]), refused
-    assert 204 == (await api("PUT", f"{ALL}/unclean.leader.election.enable", json={"value": "false"})).status
+    assert 204 == (await api("PUT", f"{ALL}/ssl.client.auth", json={"value": "none"})).status
     assert 404 == (await api("GET", f"{TWO}/no.such.setting")).status
 
 

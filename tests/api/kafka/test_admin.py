@@ -276,7 +276,7 @@ async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(clu
         ((BROKER, "1"), ("ssl.client.auth", 0, "required"), ErrorCode.INVALID_REQUEST),
         ((BROKER, "1"), ("log.retention.ms", 0, "1000"), ErrorCode.INVALID_CONFIG),
         ((BROKER, "1"), ("node.id", 0, "7"), ErrorCode.INVALID_REQUEST),
-        ((BROKER, ""), ("min.insync.replicas", 0, "2"), ErrorCode.INVALID_REQUEST),
+        ((BROKER, ""), ("ssl.client.auth", 0, "required"), ErrorCode.INVALID_REQUEST),
         ((BROKER, "7"), ("follower.replication.throttled.rate", 0, "1000"), ErrorCode.BROKER_ID_NOT_REGISTERED),
         ((BROKER_LOGGER, "1"), ("root", 0, "DEBUG"), ErrorCode.INVALID_REQUEST),
     ],
