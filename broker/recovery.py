@@ -18,7 +18,6 @@ from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.peer_questions import IdentifyBatch, LeaderBatch, ListLogs, Question, Reply, RunRecovery, ask
-from broker.replication.divergence import NO_EPOCH
 from broker.replication.log_comparison import batch_at
 from broker.replication.replica import Replica
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
@@ -28,6 +27,7 @@ from metadata.answers import OutcomeUnknownAnswer, Refused
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 
 LIST_TIMEOUT_S: Final = 10.0
 

@@ -36,7 +36,6 @@ COMMANDS: Final = {
     "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
 }
 ACLS: Final = f"{CLUSTER_PATH}/acls"
-ACLS_AT_ONCE: Final = 10_000
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)

@@ -126,12 +126,6 @@ class ThreadedQuorum:
     def failure(self) -> BaseException | None:
         return self._failure
 
-    @property
-    def peer_address(self) -> tuple[str, int]:
-        """The address of this node's peer listener, with the actual port if 0 was configured; after `start`."""
-        assert self._member is not None
-        return self._member.transport.listen_address
-
     def status(self) -> QuorumStatus:
         assert self._status is not None, "start first"
         return self._status

@@ -13,6 +13,10 @@ PartitionEpoch = NewType("PartitionEpoch", int)
 TopicId = NewType("TopicId", uuid.UUID)
 
 NO_LEADER: Final = BrokerId(-1)
+NO_OFFSET: Final = -1
+NO_EPOCH: Final = -1
+NO_GENERATION: Final = -1
+NO_MEMBER: Final = ""
 
 
 def uuid_to_text(value: uuid.UUID) -> str:

@@ -9,6 +9,7 @@ from api.kafka.led_replicas import topic_by_id, topic_by_name
 from broker.replication.replica import Replica
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 from wire.messages.leaders import LeaderIdAndEpoch, NodeEndpoint
 
 __all__ = [
@@ -27,7 +28,6 @@ __all__ = [
 NOT_LEADING: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 """Answers with these codes name the current leader."""
 NO_LEADER: Final = LeaderIdAndEpoch()
-NO_EPOCH: Final = -1
 
 
 def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_epoch: int = NO_EPOCH) -> Replica:

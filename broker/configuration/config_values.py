@@ -46,9 +46,6 @@ class Listener:
     def renamed(self, name: str) -> "Listener":
         return replace(self, name=name)
 
-    def at_port(self, port: int) -> "Listener":
-        return replace(self, port=port)
-
     def with_tls(self, *, tls: bool) -> "Listener":
         return replace(self, tls=tls)
 

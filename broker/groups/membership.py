@@ -22,13 +22,13 @@ from broker.groups.classic.consumer_protocol import (
     encode_assignment,
     encode_subscription,
 )
-from broker.groups.classic.group import NO_GENERATION, NO_MEMBER
 from broker.groups.classic.member import Joining
 from broker.groups.classic.subscription import CONSUMER
 from broker.groups.host import GroupHost
 from metadata.image import Image
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_GENERATION, NO_MEMBER
 from wire.messages.join_group import (
     JoinGroupRequest,
     JoinGroupRequestProtocol,

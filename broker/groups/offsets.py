@@ -9,8 +9,6 @@ last member left; members keep the offsets of their topics; without group member
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-NO_OFFSET = -1
-
 
 class TopicPartition(NamedTuple):
     topic: str

@@ -6,10 +6,9 @@ The leader answers where an epoch ends in its log; the follower derives where to
 - Each truncation is below the follower's log end, so the exchange ends.
 """
 
-from typing import Final, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
-NO_EPOCH: Final = -1
-NO_OFFSET: Final = -1
+from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 
 class EpochEnd(NamedTuple):

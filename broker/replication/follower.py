@@ -11,8 +11,9 @@ A `PartitionFollower` follows one leader in one leader epoch. Invariants:
 from dataclasses import dataclass, field
 from typing import Final
 
-from broker.replication.divergence import NO_OFFSET, EpochEnd, ReplicaLog, last_record_epoch, truncation_point
+from broker.replication.divergence import EpochEnd, ReplicaLog, last_record_epoch, truncation_point
 from wire.errors import ErrorCode
+from wire.identifiers import NO_OFFSET
 
 BACKOFF_MS: Final = 50
 BACKOFF_MAX_MS: Final = 1_000

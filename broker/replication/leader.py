@@ -15,19 +15,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from broker.replication.divergence import (
-    NO_EPOCH,
-    NO_OFFSET,
-    EpochEnd,
-    ReplicaLog,
-    end_of_epoch,
-    has_diverged,
-    is_older_than_history,
-)
+from broker.replication.divergence import EpochEnd, ReplicaLog, end_of_epoch, has_diverged, is_older_than_history
 from broker.replication.follower_progress import UNKNOWN, FollowerProgress
 from broker.replication.undecided_changes import ChangeInSyncReplicas, UndecidedChanges
 from metadata.image import Partition
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 JOINER_AWAITED_MS: Final = 500
 """The high watermark waits for a follower that is about to join until this long after its last fetch."""

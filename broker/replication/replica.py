@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
-from broker.replication.divergence import NO_EPOCH, EpochEnd
+from broker.replication.divergence import EpochEnd
 from broker.replication.fetched import Fetched
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
 from broker.replication.replica_role import ReplicaRole
@@ -20,6 +20,7 @@ from broker.replication.write_admission import check_write
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
 from wire.record_batch import TRANSACTIONAL_BIT, check_batches, read_header
 

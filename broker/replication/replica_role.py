@@ -11,7 +11,6 @@ from uuid import UUID
 
 from broker.event_log import logger
 from broker.replication.disk_suspicion import DiskSuspicion
-from broker.replication.divergence import NO_EPOCH
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.write_admission import is_cut_off
@@ -20,6 +19,7 @@ from logstore.set_aside import permanent_place, tail_place
 from metadata.image import Partition
 from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -111,12 +111,21 @@ class ReplicaRole:
 
     @property
     def knows_high_watermark(self) -> bool:
-        """Whether this leader knows how far its predecessor committed: its high watermark has reached the epoch's
-        start.
-
-        Before that, clients get OFFSET_NOT_AVAILABLE for the latest offset (KIP-207).
-        """
+        """Whether this leader knows how far its predecessor committed: its watermark is at its epoch's start."""
         return self._leader is not None and self.log.high_watermark >= self._leader.epoch_start_offset
+
+    def latest_offset(self, *, committed_only: bool) -> int:
+        """Return the next offset that will be readable; raises OFFSET_NOT_AVAILABLE just after an election (KIP-207).
+
+        The high watermark of a new leader may be below that of its predecessor; a client that took it for the latest
+        offset would go back.
+        """
+        if self.knows_high_watermark:
+            return self.log.readable_end_offset(committed_only=committed_only)
+        raise RefusedError(
+            ErrorCode.OFFSET_NOT_AVAILABLE,
+            f"the new leader of {self.topic}-{self.partition} does not know the latest offset yet: try again",
+        )
 
     @property
     def has_enough_in_sync(self) -> bool:

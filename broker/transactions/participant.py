@@ -15,7 +15,6 @@ from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
-from broker.replication.divergence import NO_EPOCH
 from broker.replication.replica import Replica
 from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPartition, WriteMarkers
 from broker.transactions.first_sequences import FirstSequences
@@ -24,6 +23,7 @@ from broker.transactions.transaction import TransactionPartition
 from broker.transactions.verification import Guard, Verification, check_verified
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 
 
 class Participant:

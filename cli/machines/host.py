@@ -19,10 +19,6 @@ class Host(NamedTuple):
         """The name of its folder, which `scp` doesn't take for that of a remote one."""
         return self.name.replace(":", "-")
 
-    @property
-    def for_scp(self) -> str:
-        return f"[{self.name}]" if ":" in self.name else self.name
-
 
 def parse_hosts(text: str) -> list[Host]:
     """Parse the list; raises Failure for what is no host, for one that others can't reach, and for one named twice."""

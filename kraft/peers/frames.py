@@ -181,8 +181,3 @@ class FrameReader:
         start = self._position + _HEADER.size
         self._position += _LENGTH_BYTES + length
         return kind, bytes(memoryview(self._buffer)[start : self._position])
-
-    @property
-    def buffered_bytes(self) -> int:
-        """Received bytes that `next_frame` has not returned yet."""
-        return len(self._buffer) - self._position

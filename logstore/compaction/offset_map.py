@@ -10,12 +10,13 @@ from hashlib import blake2s
 from struct import Struct
 from typing import Final
 
+from wire.identifiers import NO_OFFSET
+
 SLOT_BYTES: Final = 24
 LOAD_MAX: Final = 0.75
 """Lower than Kafka's 0.9, since a probe costs more in Python."""
 SLOTS_MIN: Final = 8
 HASH_BYTES: Final = 16
-NO_OFFSET: Final = -1
 
 _hash_of = Struct("<QQ").unpack
 

@@ -10,10 +10,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from wire.identifiers import NO_OFFSET
+
 if TYPE_CHECKING:
     from logstore.files.checkpoints import RecoveryPoint
-
-NO_OFFSET = -1
 
 
 @dataclass(slots=True)

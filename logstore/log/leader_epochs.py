@@ -13,6 +13,7 @@ from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render
 from logstore.segments.batch_walk import BrokenBatchError, check_hole, intact_batch_at
 from logstore.segments.gaps import next_intact
 from logstore.storage import Storage, read_whole_file
+from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -21,8 +22,6 @@ if TYPE_CHECKING:
     from logstore.segments.segments import Segments
 
 FILE_NAME = "leader-epoch-checkpoint"
-NO_EPOCH = -1
-NO_OFFSET = -1
 
 
 class EpochStart(NamedTuple):

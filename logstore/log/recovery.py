@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordBatch
 
 STEM_LENGTH: Final = 20
-NO_OFFSET: Final = -1
 
 
 class Recovery:
@@ -73,7 +72,6 @@ class Recovery:
         self.recovery_point = point or RecoveryPoint(0, 0, 0)
         self.damaged_from: int | None = None
         self.scanned_bytes = 0
-        self.cut_bytes = 0
 
     def run(self, log_start_offset: int) -> None:
         """Recover the log; `log_start_offset` is the checkpointed one, or 0. Raises OSError."""
@@ -245,7 +243,6 @@ class Recovery:
     def _cut_tail(self, index: int, position: int, offset: int) -> None:
         later = self.segments[index + 1 :]
         segment = self.segments[index]
-        self.cut_bytes += segment.size_bytes - position + sum(other.size_bytes for other in later)
         discard_segments(self._disk, reversed(later))
         del self.segments[index + 1 :]
         segment.cut_to(position, offset)

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from logstore.log.leader_epochs import NO_EPOCH
 from logstore.segments.segment import PlacedBatch
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:

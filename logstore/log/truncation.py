@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 from logstore.files.checkpoints import RecoveryPoint
 from logstore.log.damage import forget_gaps, note_damage
 from logstore.log.kept_tail import copy_tail, make_tail_folder, move_segments
-from logstore.log.leader_epochs import NO_OFFSET
 from logstore.segments.batch_walk import BrokenBatchError
 from logstore.segments.segments import discard_segments
+from wire.identifiers import NO_OFFSET
 
 if TYPE_CHECKING:
     from logstore.log.log_state import LogState

@@ -11,8 +11,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from logstore.segments.aborted_transactions import Abort
-
-NO_OFFSET: Final = -1
+from wire.identifiers import NO_OFFSET
 
 _HEAD: Final = struct.Struct(">qqII")  # first_abort_offset last_abort_offset open unstable
 _PAIR: Final = struct.Struct(">qq")

@@ -113,11 +113,6 @@ class SparseIndex:
         self._last_flushed = self.last()
         self._tail = None
 
-    def forget_file(self) -> None:
-        """Forget what was read from the file, which was removed."""
-        self._flushed = -1
-        self._tail = self._last_flushed = None
-
     def _entries(self, first: int, count: int) -> list[Entry]:
         size = self.ENTRY.size
         flushed = self._flushed_entries()

@@ -26,12 +26,12 @@ from api.http.protocol.group_errors import (
     instance_not_found,
 )
 from api.http.topics.partitions import offsets_at_leader
-from broker.groups.classic.group import NO_GENERATION, NO_MEMBER
 from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import gather
 from wire.errors import ErrorCode
+from wire.identifiers import NO_GENERATION, NO_MEMBER
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping

@@ -38,12 +38,11 @@ from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from wire.errors import ErrorCode
+from wire.identifiers import NO_GENERATION, NO_MEMBER
 
 OFFSETS_MAX: Final = 10_000
 """Per request: it becomes one write to the coordinator's log."""
 AT_ONCE: Final = 16
-NO_MEMBER: Final = ""
-NO_GENERATION: Final = -1
 OffsetField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 ShiftField = Annotated[int, Meta(ge=-MAX_INT64, le=MAX_INT64)]
 

@@ -19,7 +19,6 @@ from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from logstore.log_answers import LogSlice, OffsetOutOfRangeError
-from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
     from api.http.routing.context import Context
@@ -145,28 +144,14 @@ async def fetch_batches(
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=answer_by_s - now_s())
 
 
-def latest_offset(replica: Replica, *, committed_only: bool) -> int:
-    """Return the next offset that will be readable; raises OFFSET_NOT_AVAILABLE shortly after an election (KIP-207).
-
-    The high watermark of a new leader may be below that of its predecessor; a client that took it for the latest offset
-    would go back.
-    """
-    if replica.knows_high_watermark:
-        return replica.log.readable_end_offset(committed_only=committed_only)
-    raise RefusedError(
-        ErrorCode.OFFSET_NOT_AVAILABLE,
-        f"the new leader of {replica.topic}-{replica.partition} does not know the latest offset yet: try again",
-    )
-
-
 def start_of(replica: Replica, wanted: FetchQuery) -> int:
     if wanted.timestamp_ms is not None:
         found = replica.offset_for_timestamp(wanted.timestamp_ms, committed_only=wanted.committed_only)
-        return latest_offset(replica, committed_only=wanted.committed_only) if found is None else found.offset
+        return replica.latest_offset(committed_only=wanted.committed_only) if found is None else found.offset
     if wanted.offset == EARLIEST:
         return replica.earliest_offset
     if wanted.offset == LATEST:
-        return latest_offset(replica, committed_only=wanted.committed_only)
+        return replica.latest_offset(committed_only=wanted.committed_only)
     assert isinstance(wanted.offset, int)
     return wanted.offset
 

@@ -12,7 +12,6 @@ from api.http.protocol.fields import TimestampField
 from api.http.protocol.query import parse_integer
 from api.http.protocol.replies import json_reply
 from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, forwarded_isolation
-from api.http.reads.leader_reads import latest_offset
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.leading import Target, at_leader
@@ -199,7 +198,7 @@ def _offsets_of(
         "topic_name": topic.name,
         "partition_id": partition,
         "earliest_offset": replica.earliest_offset,
-        "latest_offset": latest_offset(replica, committed_only=committed_only),
+        "latest_offset": replica.latest_offset(committed_only=committed_only),
         "leader_epoch": replica.leader_epoch,
     }
     if timestamp_ms is not None:

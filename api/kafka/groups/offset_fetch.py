@@ -13,10 +13,11 @@ from uuid import UUID
 
 from api.kafka.context import Caller
 from broker.groups.coordinator import GroupCoordinator
-from broker.groups.offsets import NO_OFFSET, CommittedOffset, GroupOffsets, TopicPartition
+from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_OFFSET
 from wire.messages.headers import RequestHeader
 from wire.messages.offset_fetch import (
     OffsetFetchRequest,

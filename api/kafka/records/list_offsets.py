@@ -13,11 +13,12 @@ import asyncio
 from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
-from api.kafka.leaders import NO_EPOCH, code_by_name, led_replica, topic_by_name
+from api.kafka.leaders import code_by_name, led_replica, topic_by_name
 from api.kafka.records.fetch import READ_COMMITTED
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 from wire.messages.headers import RequestHeader
 from wire.messages.list_offsets import (
     EARLIEST_LOCAL_TIMESTAMP,
@@ -142,10 +143,9 @@ class _OffsetFinder:
         epoch = replica.leader_epoch
         if not self._is_consumer:
             return _FoundOffset(replica.log.log_end_offset, -1, epoch)
-        if not replica.knows_high_watermark:
-            code = ErrorCode.OFFSET_NOT_AVAILABLE
-            raise RefusedError(
-                code if self._version >= NOT_AVAILABLE_SINCE else ErrorCode.LEADER_NOT_AVAILABLE,
-                "a new leader does not know the high watermark yet: try again",
-            )
-        return _FoundOffset(replica.log.readable_end_offset(committed_only=self._committed_only), -1, epoch)
+        try:
+            return _FoundOffset(replica.latest_offset(committed_only=self._committed_only), -1, epoch)
+        except RefusedError as error:
+            if self._version >= NOT_AVAILABLE_SINCE:
+                raise
+            raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, error.message) from None

@@ -9,6 +9,7 @@ from api.kafka.rights.needs import Remainder, Verdict, divide
 from api.kafka.rights.rights import Rights
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
+from wire.identifiers import NO_OFFSET
 from wire.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -24,7 +25,6 @@ from wire.messages.offset_fetch import (
 
 ERROR_SINCE: Final = 2
 MANY_SINCE: Final = 8
-NO_OFFSET: Final = -1
 
 
 def offset_fetch(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:

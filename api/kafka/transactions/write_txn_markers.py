@@ -8,7 +8,7 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller, KafkaNode
-from api.kafka.leaders import NO_EPOCH, code_by_name
+from api.kafka.leaders import code_by_name
 from api.kafka.transactions.client_checks import partition_error
 from broker.access.audit import REQUESTER
 from broker.access.changes import LISTED_MAX, log_change
@@ -16,6 +16,7 @@ from broker.steps import Pace
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.host import RETRIABLE
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
 from wire.messages.headers import RequestHeader
 from wire.messages.write_txn_markers import (

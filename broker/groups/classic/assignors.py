@@ -9,8 +9,9 @@ import bisect
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from broker.groups.classic.consumer_protocol import NO_GENERATION, Subscription
+from broker.groups.classic.consumer_protocol import Subscription
 from broker.groups.offsets import TopicPartition
+from wire.identifiers import NO_GENERATION
 
 Subscriptions = Mapping[str, Subscription]
 """By member id."""

@@ -12,11 +12,11 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 from broker.groups.offsets import TopicPartition
 from wire import codec
 from wire.codec import DecodeError
+from wire.identifiers import NO_GENERATION
 from wire.schema import NEVER, Int32, Message, Versions, empty, since
 
 WRITTEN_VERSION: Final = 1
 READ_VERSION_MAX: Final = 3
-NO_GENERATION: Final = -1
 _VERSION: Final = struct.Struct(">h")
 
 

@@ -11,7 +11,6 @@ are refused (fencing). Invariants:
 """
 
 from collections.abc import Mapping
-from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Committed, Effects, Failed, Now, Write
@@ -25,11 +24,9 @@ from broker.groups.group_deadlines import Deadline, Event
 from broker.groups.offsets import GroupOffsets
 from broker.groups.records import GroupMetadataValue, group_record
 from wire.errors import ErrorCode
+from wire.identifiers import NO_MEMBER
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-
-NO_GENERATION: Final = -1
-NO_MEMBER: Final = ""
 
 
 class Group(GroupFacts):

@@ -4,12 +4,12 @@ from typing import Final
 
 from broker.groups.classic.group_state import GroupFacts, GroupState
 from broker.groups.classic.member import NO_BYTES, Joining, Member
+from wire.identifiers import NO_MEMBER
 from wire.messages.describe_groups import DescribedGroup, DescribedGroupMember
 from wire.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
 from wire.messages.list_groups import ListedGroup
 from wire.messages.sync_group import SyncGroupResponse
 
-NO_MEMBER: Final = ""
 CLASSIC: Final = "classic"
 
 

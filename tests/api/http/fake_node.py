@@ -31,6 +31,7 @@ from broker.health.cluster_health import health_of
 from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
+from broker.replication.replica_role import ReplicaRole
 from broker.traffic_history import TrafficHistory
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
@@ -100,6 +101,8 @@ class FakeReplica:
         return self.log.log_end_offset
 
     last_stable_offset = high_watermark
+
+    latest_offset = ReplicaRole.latest_offset
 
     @property
     def knows_high_watermark(self) -> bool:

@@ -9,12 +9,10 @@ import itertools
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final
 
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.watch import Key
-
-NO_OFFSET: Final = -1
+from wire.identifiers import NO_OFFSET
 
 
 class Witness(Enum):

@@ -9,10 +9,11 @@ from broker.transactions.transaction import TransactionPartition
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.consumer import FETCH_VERSION, Consumer
 from tests.simulation.shadow import values_of
-from tests.simulation.transactions.history import NO_OFFSET, History
+from tests.simulation.transactions.history import History
 from tests.simulation.transactions.topics import LASTING_TOPIC, data_partitions, key_of
 from tests.simulation.watch import Key
 from wire.errors import ErrorCode
+from wire.identifiers import NO_OFFSET
 from wire.markers import read_marker
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
