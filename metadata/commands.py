@@ -7,8 +7,7 @@ node. So a late command of a deposed controller is refused, and a retry with the
 Unlike requests, commands with unknown fields are refused: a node that skipped one would diverge from its peers.
 """
 
-from collections.abc import Mapping
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, ClassVar, TypeAlias
 from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -19,7 +18,18 @@ from metadata.access.acls import Acl
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.credentials import CredentialChanges, UserField
 from metadata.answers import PartitionRefusal
-from metadata.image import BrokerIds, CommandId, Configs, DirectoryIds, Endpoint, Listeners
+from metadata.image import (
+    ACCESS_METADATA_VERSION,
+    FIRST_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    TRANSACTIONS_METADATA_VERSION,
+    BrokerIds,
+    CommandId,
+    Configs,
+    DirectoryIds,
+    Endpoint,
+    Listeners,
+)
 from metadata.integers import MAX_INT32
 
 JoiningEpochs = Annotated[
@@ -29,6 +39,9 @@ JoiningEpochs = Annotated[
 
 class _Command(Struct, frozen=True, kw_only=True, tag=True, tag_field="command", forbid_unknown_fields=True):
     """Base of the commands: the field `command` holds the class name."""
+
+    METADATA_VERSION: ClassVar[int] = FIRST_METADATA_VERSION
+    """The lowest metadata version that allows the command: with a lower one some node might not know it."""
 
 
 class RegisterBroker(_Command, frozen=True, kw_only=True):
@@ -211,6 +224,7 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     refuse a command with this field.
     """
 
+    METADATA_VERSION: ClassVar[int] = 0
     expected_version: bounds.VersionField
     version: bounds.VersionField
     secret: SecretField | UnsetType = UNSET
@@ -226,6 +240,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
     Preconditions: the user exists if `exists`, or does not (None: either); a credential that is deleted exists.
     """
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     name: UserField
     credentials: CredentialChanges
     exists: bool | None = None
@@ -235,6 +250,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
 class AlterAcls(_Command, frozen=True, kw_only=True):
     """Add and remove ACLs; those that exist already, or no longer, do not matter."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
     removed: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
 
@@ -242,24 +258,28 @@ class AlterAcls(_Command, frozen=True, kw_only=True):
 class AlterClientQuotas(_Command, frozen=True, kw_only=True):
     """Change single limits of some entities; one without any has no quota of its own."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     quotas: Annotated[tuple[tuple[QuotaEntity, QuotaChanges], ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)]
 
 
 class SetAccessControl(_Command, frozen=True, kw_only=True):
     """Switch the application of ACLs on or off."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     control: AccessControl
 
 
 class SetTransactionVersion(_Command, frozen=True, kw_only=True):
     """Raise or lower the feature `transaction.version`."""
 
+    METADATA_VERSION: ClassVar[int] = TRANSACTIONS_METADATA_VERSION
     version: bounds.VersionField
 
 
 class BeginTimeline(_Command, frozen=True, kw_only=True):
     """The first command of each controller (see `image.Timeline`)."""
 
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     timeline_id: UUID
 
 
@@ -309,31 +329,6 @@ Command: TypeAlias = (
     | BeginTimeline
     | Recover
 )
-
-COMMAND_VERSIONS: Final[Mapping[type[Struct], int]] = {
-    RegisterBroker: 1,
-    UnregisterBroker: 1,
-    FenceBroker: 1,
-    UnfenceBroker: 1,
-    BeginControlledShutdown: 1,
-    CreateTopic: 1,
-    DeleteTopic: 1,
-    AlterTopicConfigs: 1,
-    CreatePartitions: 1,
-    ChangePartitions: 1,
-    AllocateProducerIds: 1,
-    SetReplicationThrottle: 1,
-    AlterBrokerConfigs: 1,
-    SetMetadataVersion: 0,
-    AlterUser: 2,
-    AlterAcls: 2,
-    AlterClientQuotas: 2,
-    SetAccessControl: 2,
-    SetTransactionVersion: 3,
-    BeginTimeline: 4,
-    Recover: 1,
-}
-"""The lowest cluster_metadata_version that allows a command: with a lower one some node might not know it."""
 
 
 class Proposal(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -5,7 +5,7 @@ only: `metadata.deciding.decisions` validates the values. Unknown fields are ski
 older controller.
 """
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, ClassVar, Literal, TypeAlias
 from uuid import UUID
 
 from msgspec import Meta, Struct
@@ -17,7 +17,16 @@ from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.credentials import CredentialChanges, UserField
 from metadata.broker_reports import BrokerReport
 from metadata.directory_proofs import DirectoryProof
-from metadata.image import LATEST_METADATA_VERSION, CommandId, DirectoryIds, Endpoint, Listeners
+from metadata.image import (
+    ACCESS_METADATA_VERSION,
+    FIRST_METADATA_VERSION,
+    LATEST_METADATA_VERSION,
+    TRANSACTIONS_METADATA_VERSION,
+    CommandId,
+    DirectoryIds,
+    Endpoint,
+    Listeners,
+)
 
 RequestedReplicas = Annotated[tuple[bounds.SignedInt32Field, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 RequestedConfigs = Annotated[tuple["ConfigChange", ...], Meta(max_length=bounds.MAX_CONFIGS)]
@@ -25,6 +34,9 @@ RequestedConfigs = Annotated[tuple["ConfigChange", ...], Meta(max_length=bounds.
 
 class _Request(Struct, frozen=True, kw_only=True, tag=True, tag_field="request"):
     """Base of the requests: the field `request` holds the class name."""
+
+    METADATA_VERSION: ClassVar[int] = FIRST_METADATA_VERSION
+    """The lowest metadata version that a controller must support to read the request."""
 
 
 class ConfigChange(Struct, frozen=True, kw_only=True, array_like=True):
@@ -105,6 +117,7 @@ class SetMetadataVersionRequest(_Request, frozen=True, kw_only=True):
 class SetTransactionVersionRequest(_Request, frozen=True, kw_only=True):
     """Raise or lower the feature `transaction.version`."""
 
+    METADATA_VERSION: ClassVar[int] = TRANSACTIONS_METADATA_VERSION
     version: bounds.SignedInt32Field
 
 
@@ -269,6 +282,7 @@ class AlterUserRequest(_Request, frozen=True, kw_only=True):
     `exists`: refuse if the user does not exist, or does (False).
     """
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     name: UserField
     credentials: CredentialChanges
     exists: bool | None = None
@@ -278,6 +292,7 @@ class AlterUserRequest(_Request, frozen=True, kw_only=True):
 class AlterAclsRequest(_Request, frozen=True, kw_only=True):
     """Add and remove ACLs, all or none."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
     removed: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
 
@@ -285,16 +300,18 @@ class AlterAclsRequest(_Request, frozen=True, kw_only=True):
 class AlterClientQuotasRequest(_Request, frozen=True, kw_only=True):
     """Change single limits of some entities, all or none."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     quotas: Annotated[tuple[tuple[QuotaEntity, QuotaChanges], ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)]
 
 
 class SetAccessControlRequest(_Request, frozen=True, kw_only=True):
     """Switch the application of ACLs on or off."""
 
+    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     control: AccessControl
 
 
-AdminRequest: TypeAlias = (
+DecidedRequest: TypeAlias = (
     CreateTopicRequest
     | DeleteTopicRequest
     | AlterConfigsRequest
@@ -313,9 +330,9 @@ AdminRequest: TypeAlias = (
     | AlterClientQuotasRequest
     | SetAccessControlRequest
     | SetTransactionVersionRequest
-    | RegistrationRequest
-    | Heartbeat
 )
+"""The requests that `metadata.deciding.decisions` decides from the image alone."""
+AdminRequest: TypeAlias = DecidedRequest | RegistrationRequest | Heartbeat
 
 
 class Envelope(Struct, frozen=True, kw_only=True):

@@ -4,13 +4,12 @@ Nodes of two releases run side by side while the version is one that both know: 
 snapshots that the others can read. An operator raises the version when all nodes run the newer release.
 """
 
-from collections.abc import Mapping
 from typing import Final, TypeVar
 
 from msgspec import structs
 
 from metadata.answers import AdminAnswer, Done, Refused
-from metadata.commands import COMMAND_VERSIONS, Command, SetMetadataVersion, SetTransactionVersion
+from metadata.commands import Command, SetMetadataVersion, SetTransactionVersion
 from metadata.image import (
     ACCESS_METADATA_VERSION,
     FIRST_METADATA_VERSION,
@@ -21,23 +20,10 @@ from metadata.image import (
 )
 from metadata.requests import (
     AdminRequest,
-    AlterAclsRequest,
-    AlterClientQuotasRequest,
-    AlterUserRequest,
-    SetAccessControlRequest,
     SetMetadataVersionRequest,
     SetTransactionVersionRequest,
 )
 from wire.errors import ErrorCode, RefusedError
-
-REQUEST_VERSIONS: Final[Mapping[type, int]] = {
-    AlterUserRequest: ACCESS_METADATA_VERSION,
-    AlterAclsRequest: ACCESS_METADATA_VERSION,
-    AlterClientQuotasRequest: ACCESS_METADATA_VERSION,
-    SetAccessControlRequest: ACCESS_METADATA_VERSION,
-    SetTransactionVersionRequest: TRANSACTIONS_METADATA_VERSION,
-}
-"""The requests that a controller of the first version cannot read, with the version of those that can."""
 
 FIRST_ERROR_CODES: Final = frozenset(
     {*range(-1, 29), 31, 32, *range(35, 48), 56, 57, 59, *range(68, 73), *range(74, 88), 89, 95, *range(100, 105), 106}
@@ -61,8 +47,8 @@ def version_of(image: Image, broker_id: int) -> int:
 
 def check_command(image: Image, command: Command) -> None:
     """Refuse a command that some node of the cluster might not know, before it gets into the log."""
-    if image.cluster_metadata_version < COMMAND_VERSIONS[type(command)]:
-        raise _needs(image, COMMAND_VERSIONS[type(command)])
+    if image.cluster_metadata_version < command.METADATA_VERSION:
+        raise _needs(image, command.METADATA_VERSION)
 
 
 def check_transactions(image: Image) -> None:
@@ -84,8 +70,8 @@ def check_controller(image: Image, request: AdminRequest, controller_id: int) ->
     if isinstance(request, SetMetadataVersionRequest):
         if readable < request.version <= LATEST_METADATA_VERSION:
             raise _behind(image, request.version)
-    elif readable < (needed := REQUEST_VERSIONS.get(type(request), FIRST_METADATA_VERSION)):
-        raise _needs(image, needed)
+    elif readable < request.METADATA_VERSION:
+        raise _needs(image, request.METADATA_VERSION)
 
 
 def readable_answer(answer: _Answer, version: int) -> _Answer:

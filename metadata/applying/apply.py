@@ -19,7 +19,6 @@ from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
 from metadata.applying import access_entries, broker_entries, history_entries, partition_entries, topic_entries
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import (
-    COMMAND_VERSIONS,
     AllocateProducerIds,
     AlterAcls,
     AlterBrokerConfigs,
@@ -75,7 +74,7 @@ def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
 
 
 def _check_version(image: Image, command: Command) -> None:
-    needed = COMMAND_VERSIONS[type(command)]
+    needed = command.METADATA_VERSION
     if image.cluster_metadata_version < needed:
         raise RefusedError(
             ErrorCode.UNSUPPORTED_VERSION,

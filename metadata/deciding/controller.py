@@ -28,14 +28,14 @@ from metadata.commands import (
     UnfenceBroker,
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
-from metadata.deciding.decisions import DecidedRequest, decide
+from metadata.deciding.decisions import decide
 from metadata.deciding.elections import Election, SettledTopics, elect
 from metadata.deciding.hold import Hold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import judge
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image
-from metadata.requests import Heartbeat, RegistrationRequest
+from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
 from wire.errors import ErrorCode, RefusedError

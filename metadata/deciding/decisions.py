@@ -47,6 +47,7 @@ from metadata.requests import (
     AlterUserRequest,
     CreatePartitionsRequest,
     CreateTopicRequest,
+    DecidedRequest,
     DeleteTopicRequest,
     ElectLeadersRequest,
     LostReplicasRequest,
@@ -61,26 +62,6 @@ from metadata.topic_names import check_name, check_name_is_free, check_not_inter
 from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
-DecidedRequest = (
-    CreateTopicRequest
-    | DeleteTopicRequest
-    | AlterConfigsRequest
-    | AlterBrokerConfigsRequest
-    | CreatePartitionsRequest
-    | UnregisterBrokerRequest
-    | SetMetadataVersionRequest
-    | LostReplicasRequest
-    | AlterPartitionRequest
-    | ReassignPartitionsRequest
-    | ElectLeadersRequest
-    | AllocateProducerIdsRequest
-    | SetReplicationThrottleRequest
-    | AlterUserRequest
-    | AlterAclsRequest
-    | AlterClientQuotasRequest
-    | SetAccessControlRequest
-    | SetTransactionVersionRequest
-)
 USE_DEFAULT: Final = -1
 """Kafka's value for a count that the broker chooses."""
 

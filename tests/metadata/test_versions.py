@@ -9,7 +9,7 @@ from metadata import codec
 from metadata.access.access_state import AccessControl
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.answers import Done, Refused, RegistrationAnswer, TopicCreated
-from metadata.commands import COMMAND_VERSIONS, Command, CreateTopic, PartitionAssignment, SetMetadataVersion
+from metadata.commands import Command, CreateTopic, PartitionAssignment, SetMetadataVersion
 from metadata.image import LATEST_METADATA_VERSION, Image
 from metadata.requests import (
     AdminRequest,
@@ -20,11 +20,14 @@ from metadata.requests import (
     SetMetadataVersionRequest,
     SetTransactionVersionRequest,
 )
-from metadata.versions import FIRST_ERROR_CODES, REQUEST_VERSIONS, check_transactions, readable_answer
+from metadata.versions import FIRST_ERROR_CODES, check_transactions, readable_answer
 from tests.metadata.world import CLUSTER_ID, World, an_id
 from wire.errors import ErrorCode, RefusedError
 
 SECRET = b"sixteen bytes ok"
+FIRST_COMMANDS = """RegisterBroker UnregisterBroker FenceBroker UnfenceBroker BeginControlledShutdown CreateTopic
+DeleteTopic AlterTopicConfigs CreatePartitions ChangePartitions AllocateProducerIds SetReplicationThrottle
+AlterBrokerConfigs SetMetadataVersion"""
 FIRST_REQUESTS = """
     AllocateProducerIdsRequest AlterBrokerConfigsRequest AlterConfigsRequest AlterPartitionRequest
     CreatePartitionsRequest CreateTopicRequest DeleteTopicRequest ElectLeadersRequest Heartbeat LostReplicasRequest
@@ -54,14 +57,14 @@ def below_the_first_version() -> World:
     return world
 
 
-def test_every_kind_of_command_says_from_which_version_on_it_may_be_applied():
-    assert set(Command.__args__) == set(COMMAND_VERSIONS)
+def test_every_kind_of_command_that_the_first_release_cannot_read_says_so():
+    """`Recover` is needed at every version; a snapshot replaces it before an older node reads it."""
+    first = {kind.__name__ for kind in get_args(Command) if kind.METADATA_VERSION <= 1}
+    assert {*FIRST_COMMANDS.split(), "Recover"} == first
 
 
 def test_every_kind_of_request_that_the_first_release_cannot_read_says_so():
-    assert {*FIRST_REQUESTS.split()} == {kind.__name__ for kind in get_args(AdminRequest)} - {
-        kind.__name__ for kind in REQUEST_VERSIONS
-    }
+    assert {*FIRST_REQUESTS.split()} == {kind.__name__ for kind in get_args(AdminRequest) if kind.METADATA_VERSION == 1}
 
 
 def test_a_kind_above_the_clusters_version_is_refused_until_the_version_is_raised():
