@@ -15,9 +15,7 @@ import uuid
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
-
-from kraft_bundle import compiled_modules
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
@@ -86,10 +84,17 @@ class StartError(Exception):
     """The node cannot start; the message is one line that says what to do."""
 
 
-def main(arguments: Sequence[str], parent: "ParentProcess | None" = None) -> int:
+class _Announcement(NamedTuple):
+    """What a node says when it is ready: a field of its log event, and a line on standard output."""
+
+    compiled_state: str
+    ready_line: str | None
+
+
+def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, compiled_state: str) -> int:
     """Run one node in the foreground; returns its exit code.
 
-    `parent`: the process that holds a node of `kraft up --ephemeral`.
+    `parent` is the process of `kraft up --ephemeral`. `compiled_state` says for the log whether compiled modules run.
     """
     if parent is None:  # else SIGHUP means that the parent is gone
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node has certificates to read again
@@ -121,7 +126,8 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None) -> int
             "insecure.listeners=true: anyone who can reach this node's listeners can read and delete everything"
         )
     try:
-        serve = partial(_serve, config, tls, identity, parent=parent, systemd=systemd, ready_line=options.ready_line)
+        announcement = _Announcement(compiled_state, options.ready_line)
+        serve = partial(_serve, config, tls, identity, parent=parent, systemd=systemd, announcement=announcement)
         return _run(config, serve, formation, is_new=is_new)
     except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
         if (message := full_disk_message(error, config)) is not None:
@@ -277,10 +283,10 @@ async def _serve(
     parent: "ParentProcess | None",
     *,
     systemd: Systemd,
-    ready_line: str | None,
+    announcement: _Announcement,
     is_new: bool,
 ) -> int:
-    process = _Process(config, tls, identity, formation, parent, systemd=systemd, ready_line=ready_line)
+    process = _Process(config, tls, identity, formation, parent, systemd=systemd, announcement=announcement)
     try:
         await process.start()
         return await process.run(is_new=is_new)
@@ -298,10 +304,10 @@ class _Process:
         parent: "ParentProcess | None",
         *,
         systemd: Systemd,
-        ready_line: str | None,
+        announcement: _Announcement,
     ) -> None:
         self._config = config
-        self._ready_line = ready_line
+        self._announcement = announcement
         self._tls = tls
         self._certificates = CertificateRenewal(tls)
         self._log = event_log.logger()
@@ -478,10 +484,10 @@ class _Process:
             http=[str(at) for at in self._config.http_listeners],
             kafka=[str(at) for at in self._config.kafka_listeners],
             cluster_id=self._node.cluster_id,
-            code=compiled_modules.in_use(),
+            code=self._announcement.compiled_state,
         )
-        if self._ready_line is not None:
-            sys.stdout.write(f"{self._ready_line}\n")
+        if self._announcement.ready_line is not None:
+            sys.stdout.write(f"{self._announcement.ready_line}\n")
             sys.stdout.flush()
 
     def _on_unhandled_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

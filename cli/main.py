@@ -9,6 +9,7 @@ import sys
 import click
 
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.installation import KEY, Installation, installation
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import open_missing, outlet
 
@@ -49,14 +50,12 @@ Exit codes: 1 failure, 2 usage, 3 not found, 4 exists already, 5 unavailable, 6 
 
 
 def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:  # noqa: FBT001 - click's
-    """Print the version, and whether nodes run compiled modules; the imports are slow, and for this option alone."""
+    """Print the version, and whether nodes run compiled modules; the import is slow, and for this option alone."""
     if not is_wanted or context.resilient_parsing:
         return
     from importlib.metadata import version  # noqa: PLC0415 - see above
 
-    from kraft_bundle import compiled_modules, launcher  # noqa: PLC0415 - see above
-
-    click.echo(f"kraft {version('kraft-log')} ({compiled_modules.usable(launcher.packages_folder())})")
+    click.echo(f"kraft {version('kraft-log')} ({installation().compiled_state()})")
     context.exit()
 
 
@@ -78,20 +77,22 @@ def root() -> None:
     """A message log that needs no other service: topics, partitions and a Raft quorum for their metadata."""
 
 
-def main() -> None:
+def main(installed: Installation) -> None:
     """Run the command line and leave the process with its exit code."""
     if "_KRAFT_COMPLETE" in os.environ:
         root.main(prog_name="kraft")  # a shell asks for completions; click answers and exits
-    sys.exit(run(sys.argv[1:]))
+    sys.exit(run(sys.argv[1:], installed))
 
 
-def run(arguments: list[str]) -> int:
+def run(arguments: list[str], installed: Installation | None = None) -> int:
     """Run one command and return its exit code."""
     open_missing()
     with outlet("stderr", is_needed=False), outlet("stdout", is_needed=True):
         try:
             # root.main would treat a closed pipe as a failure
-            with root.make_context("kraft", list(arguments)) as context:
+            with click.Context(root, info_name="kraft", **root.context_settings) as context:
+                context.meta[KEY] = installed
+                root.parse_args(context, list(arguments))
                 root.invoke(context)
             sys.stdout.flush()
         except click.exceptions.Exit as done:  # --help

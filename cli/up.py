@@ -33,6 +33,7 @@ from cli.local.data_directory import (
 from cli.local.startup import OUT_OF_SPACE, check_ports, full_disk_text, start_all
 from cli.local.up_text import report
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.installation import installation
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import nodes_text
@@ -172,9 +173,9 @@ def _run_ephemeral(invocation: Invocation, nodes: int, settings: Sequence[str]) 
     others = ("data_directory", "any_port", "fresh", "added", "node_ids", "secure", "hosts")
     if any(source(name) is typed for name in others):
         raise click.UsageError("--ephemeral chooses ports and folder itself: it goes with -n and --set only.")
-    importlib.import_module("kraft_bundle.node_forks").import_all()
+    fork_node = installation().prepare_forks()
     command = importlib.import_module("cli.ephemeral.command")
-    command.run(invocation, nodes, settings, timeout_s=invocation.timeout_s or TIMEOUT_S)
+    command.run(invocation, nodes, settings, fork_node, timeout_s=invocation.timeout_s or TIMEOUT_S)
 
 
 def _up(invocation: Invocation, directory: Path, options: _Options, status_line: StatusLine) -> None:

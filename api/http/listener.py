@@ -17,6 +17,7 @@ from api.batch_checks import BatchSample
 from api.connection_count import ConnectionCount
 from api.http.protocol.errors import BAD_REQUEST, THROTTLED, ApiError
 from api.http.protocol.media import EVENT_STREAM
+from api.http.protocol.pinned_aiohttp import PinnedConnection, handler_of
 from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
@@ -60,7 +61,7 @@ class _SurplusConnection:
             self._transport.close()
 
 
-class GuardedConnection(web.RequestHandler):
+class GuardedConnection(PinnedConnection):
     """aiohttp's connection, with a deadline for request heads, and JSON answers to invalid HTTP."""
 
     __slots__ = (
@@ -92,7 +93,7 @@ class GuardedConnection(web.RequestHandler):
         peer = transport.get_extra_info("peername")
         address = str(peer[0]) if peer else "unknown"
         if not self._count.add(address):
-            self._force_close = True
+            self.serve_nothing()
             self._surplus = _SurplusConnection(transport, self._context.surplus_connections)
             return
         self._address = address
@@ -128,13 +129,13 @@ class GuardedConnection(web.RequestHandler):
             self._surplus.refuse(data)
         if self._address is None:
             return
-        before = self._request_count
+        before = self.heads_parsed
         in_body = self._payload is not None and not self._payload.is_eof()
         super().data_received(data)
-        if self._request_count != before:
+        if self.heads_parsed != before:
             self._head_arrived()
-            if self._messages:
-                self._payload = self._messages[-1][1]
+            if (body := self.last_queued_body) is not None:
+                self._payload = body
                 if self._payload is EMPTY_PAYLOAD and not data.endswith(b"\r\n\r\n"):
                     self._await_head()  # the same bytes hold the start of another head
         elif data and not in_body:  # aiohttp calls this without data to resume parsing
@@ -144,11 +145,12 @@ class GuardedConnection(web.RequestHandler):
         self._head_bytes += size
         if self._head_timer is None:
             self._await_head()
-        if self._head_bytes > HEAD_BYTES_MAX and self._current_request is None and self.transport is not None:
+        if self._head_bytes > HEAD_BYTES_MAX and not self.is_answering and self.transport is not None:
             self.transport.abort()
 
     def _await_head(self) -> None:
-        self._head_timer = self._loop.call_later(self._context.settings.header_deadline_s, self._head_is_late)
+        deadline_s = self._context.settings.header_deadline_s
+        self._head_timer = asyncio.get_running_loop().call_later(deadline_s, self._head_is_late)
 
     def _head_arrived(self) -> None:
         self._head_bytes = 0
@@ -158,7 +160,7 @@ class GuardedConnection(web.RequestHandler):
 
     def _head_is_late(self) -> None:
         self._head_timer = None
-        if self._current_request is not None or self._messages:
+        if self.is_answering or self.last_queued_body is not None:
             self._await_head()  # earlier requests are still being answered, so this one must wait
         elif self.transport is not None:
             self.transport.abort()
@@ -197,15 +199,14 @@ class GuardedConnection(web.RequestHandler):
 class GuardedServer(web.Server):
     def __init__(self, app: web.Application, count: ConnectionCount) -> None:
         # As aiohttp's own runner does, which does not allow another class of connections.
-        handle: Any = app._handle  # noqa: SLF001 - what AppRunner calls
-        super().__init__(handle, request_factory=partial(make_request, app))
+        super().__init__(handler_of(app), request_factory=partial(make_request, app))
         self._count = count
         self._context = app[CONTEXT]
 
     def __call__(self) -> web.RequestHandler:
         return GuardedConnection(
             self,
-            loop=self._loop,
+            loop=asyncio.get_running_loop(),
             count=self._count,
             context=self._context,
             keepalive_timeout=self._context.settings.keepalive_s,

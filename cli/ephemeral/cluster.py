@@ -20,6 +20,7 @@ from cli.ephemeral.reserved_ports import ReservedPorts
 from cli.local import formation
 from cli.local.data_directory import LocalCluster
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.installation import ForkNode
 
 PORTS_A_NODE: Final = 3
 TIMES_MAX: Final = 10_000
@@ -38,7 +39,7 @@ class Fault(NamedTuple):
 
 
 class EphemeralCluster:
-    def __init__(self, size: int, settings: Sequence[str], *, timeout_s: float) -> None:
+    def __init__(self, size: int, settings: Sequence[str], fork_node: ForkNode, *, timeout_s: float) -> None:
         """Start the nodes and wait until all are ready; raises Failure."""
         self._timeout_s = timeout_s
         self._directory = Path(tempfile.mkdtemp(prefix="kraft-"))
@@ -48,7 +49,7 @@ class EphemeralCluster:
         try:
             self._ports = ReservedPorts(PORTS_A_NODE * size)
             self.local = self._form(size, settings)
-            self._members = {node.node_id: Member(node) for node in self.local.nodes}
+            self._members = {node.node_id: Member(node, fork_node) for node in self.local.nodes}
             self._run(self._members.values())
         except BaseException:
             self.close()

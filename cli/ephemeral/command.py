@@ -18,6 +18,7 @@ import click
 from cli.ephemeral.cluster import EphemeralCluster
 from cli.local.formation import check_settings, node_environment
 from cli.terminal.failure import Failure
+from cli.terminal.installation import ForkNode
 from cli.terminal.invocation import Invocation
 from cli.terminal.rendering import count, print_document, table_lines
 
@@ -25,7 +26,7 @@ ORDERS: Final = ("kill", "start", "pause", "resume", "fail_next", "move_time", "
 KINDS: Final = {int: "an integer", str: "a string"}
 
 
-def run(invocation: Invocation, size: int, settings: Sequence[str], *, timeout_s: float) -> None:
+def run(invocation: Invocation, size: int, settings: Sequence[str], fork_node: ForkNode, *, timeout_s: float) -> None:
     """Run the cluster until standard input or this process ends."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _end)
@@ -35,7 +36,7 @@ def run(invocation: Invocation, size: int, settings: Sequence[str], *, timeout_s
         del os.environ[name]
     for warning in check_settings(settings, environment):
         invocation.notice(f"kraft: {warning}")
-    cluster = EphemeralCluster(size, settings, timeout_s=timeout_s)
+    cluster = EphemeralCluster(size, settings, fork_node, timeout_s=timeout_s)
     try:
         _report(invocation, cluster, seconds=time.monotonic() - began_s)
         for line in sys.stdin:

@@ -7,11 +7,10 @@ import socket
 from collections.abc import Iterable
 from typing import Any, Final
 
-from kraft_bundle import node_forks
-
 from cli.local.data_directory import LocalNode
 from cli.local.startup import exit_cause
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.installation import ForkNode
 
 ANSWER_BYTES_MAX: Final = 1 << 16
 
@@ -19,7 +18,8 @@ ANSWER_BYTES_MAX: Final = 1 << 16
 class Member:
     """A node that runs, is paused, or has been killed."""
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: LocalNode, fork_node: ForkNode) -> None:
+        self._fork_node = fork_node
         self.node = node
         self.pid: int | None = None
         self.is_paused = False
@@ -40,7 +40,7 @@ class Member:
         assert self.pid is None
         self.channel, its_channel = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         arguments = ["-c", str(self.node.config_file)]
-        self.pid = node_forks.fork_node(
+        self.pid = self._fork_node(
             arguments,
             channel=its_channel,
             log_file=self.node.log_file,

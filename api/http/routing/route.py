@@ -15,6 +15,7 @@ from yarl import URL
 
 from api.http.access.needs import NOTHING, Needs
 from api.http.protocol.media import JSON
+from api.http.protocol.pinned_aiohttp import new_request
 
 if TYPE_CHECKING:
     from aiohttp.http import RawRequestMessage
@@ -112,5 +113,4 @@ def make_request(app: web.Application, message: RawRequestMessage, *connection: 
     if url.raw_path.endswith("/") and url.raw_path != "/":
         shorter = URL.build(path=url.raw_path[:-1], query_string=url.raw_query_string, encoded=True)
         message = message._replace(url=shorter)
-    request: web.Request = app._make_request(message, *connection)  # noqa: SLF001 - what aiohttp's AppRunner calls
-    return request
+    return new_request(app, message, *connection)

@@ -52,13 +52,11 @@ def _settings() -> "ContainerSettings":
 
 
 def _run(settings: "ContainerSettings") -> NoReturn:
-    from kraft_bundle.node_imports import import_node  # noqa: PLC0415 - the health check does without
+    from kraft_bundle.node_imports import import_node, run_node  # noqa: PLC0415 - the health check does without
 
     if settings.announcement:
         sys.stderr.write(f"kraft: {settings.announcement}\n")
     import_node()
-    from api.server import main as run_node  # noqa: PLC0415 - as above
-
     os.environ.clear()
     os.environ.update(settings.environ)
     arguments = ["--format-directory", "--ready-line", READY_LINE.format(settings.node_id)]

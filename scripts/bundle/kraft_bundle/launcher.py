@@ -8,6 +8,10 @@ loaded already, since every `kraft --help` runs it.
 import os
 import sys
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from cli.terminal.installation import ForkNode
+
 
 def packages_folder() -> str:
     """The folder of `api`, `broker`, `cli` ...: this package in a wheel, the top of the checkout otherwise."""
@@ -28,5 +32,19 @@ def main() -> None:
     """Entry point of the console script."""
     put_packages_first()
     from cli.main import main as command_line  # noqa: PLC0415 - only importable once the path is set
+    from cli.terminal.installation import Installation  # noqa: PLC0415 - as above
 
-    command_line()
+    command_line(Installation(_compiled_state, _prepare_forks))
+
+
+def _compiled_state() -> str:
+    from kraft_bundle import compiled_modules  # noqa: PLC0415 - slow, and for `--version` alone
+
+    return compiled_modules.usable(packages_folder())
+
+
+def _prepare_forks() -> "ForkNode":
+    from kraft_bundle import node_forks  # noqa: PLC0415 - slow, and for `kraft up --ephemeral` alone
+
+    node_forks.import_all()
+    return node_forks.fork_node

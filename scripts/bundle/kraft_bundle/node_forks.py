@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from kraft_bundle.node_imports import import_node
+from kraft_bundle.node_imports import import_node, run_node
 
 
 def import_all() -> None:
@@ -62,9 +62,8 @@ def fork_node(
 
 def _run(arguments: Sequence[str], channel: socket.socket) -> int:
     from api.faults.parent_process import ParentProcess  # noqa: PLC0415 - imported long ago, by `import_all`
-    from api.server import main  # noqa: PLC0415 - as above
 
-    return main(arguments, ParentProcess(channel))
+    return run_node(arguments, ParentProcess(channel))
 
 
 def _detach(log_file: Path) -> None:

@@ -9,6 +9,12 @@ import sys
 from kraft_bundle import compiled_modules
 from kraft_bundle.launcher import packages_folder, put_packages_first
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from api.faults.parent_process import ParentProcess
+
 
 def import_node() -> None:
     """Import `api.server`, which imports everything except the HTTP API."""
@@ -22,6 +28,13 @@ def import_node() -> None:
     gc.freeze()
     gc.enable()
     _keep_large_buffers()
+
+
+def run_node(arguments: "Sequence[str]", parent: "ParentProcess | None" = None) -> int:
+    """Run a node after `import_node`, and return its exit code."""
+    from api.server import main  # noqa: PLC0415 - only importable once the path is set
+
+    return main(arguments, parent, compiled_state=compiled_modules.in_use())
 
 
 def _import_without(library: str, optional: list[str]) -> None:

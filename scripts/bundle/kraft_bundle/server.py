@@ -6,14 +6,12 @@ A node is a process of its own, so that it can be stopped and measured by its pi
 
 import sys
 
-from kraft_bundle.node_imports import import_node
+from kraft_bundle.node_imports import import_node, run_node
 
 
 def main() -> None:
     """Run `api.server.main(argv)` and exit with the code that it returns."""
     import_node()
-    from api.server import main as run_node  # noqa: PLC0415 - only importable now
-
     sys.exit(run_node(sys.argv[1:]))
 
 
