@@ -9,7 +9,7 @@ import functools
 import gc
 import re
 import subprocess
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,6 +25,7 @@ TOP_LEVEL = PACKAGES | {
 
 MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
+FOLDER_FILES_MAX = 30
 README_LINES_MAX = 120
 DECISION_LINES_MAX = 60
 
@@ -140,6 +141,13 @@ def test_a_module_fits_in_a_head():
                 yield f"{path}: {lines} lines, at most {MODULE_LINES_MAX}: split it, one idea a file, named by its noun"
 
     none_of(too_long())
+
+
+def test_a_folder_of_the_product_can_be_seen_at_once():
+    modules = Counter(
+        str(path.parent.relative_to(PROJECT)) for package in PACKAGES for path in (PROJECT / package).rglob("*.py")
+    )
+    assert {"wire/messages"} == {folder for folder, count in modules.items() if count > FOLDER_FILES_MAX}
 
 
 def test_a_function_fits_on_a_screen():
