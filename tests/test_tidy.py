@@ -332,6 +332,22 @@ def test_no_package_hides_under_tests():
     none_of(packages())
 
 
+def test_no_file_imports_from_a_file_of_tests():
+    def imported(node: ast.AST) -> list[str]:
+        if isinstance(node, ast.ImportFrom):
+            return [f"{node.module}.{alias.name}" for alias in node.names]
+        return [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
+
+    def borrowed() -> Iterator[str]:
+        for path in python_files(only="tests"):
+            for node in ast.walk(tree_of(path)):
+                for name in imported(node):
+                    if name.startswith("tests.") and ".test_" in name:
+                        yield f"{path}:{node.lineno}: imports {name}: move it to a file whose name says what it holds"
+
+    none_of(borrowed())
+
+
 def test_what_has_a_shebang_can_be_run():
     def unrunnable() -> Iterator[str]:
         for path in committed():

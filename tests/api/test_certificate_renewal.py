@@ -16,7 +16,7 @@ from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
 from kraft.tls.contexts import client_context, server_context
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
-from tests.api.test_trust import node_tls, refusal
+from tests.api.handshakes import node_tls, refusal
 from tests.kraft.quorum_harness import until
 
 KEYS = {

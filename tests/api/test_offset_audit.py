@@ -7,8 +7,8 @@ from structlog.testing import capture_logs
 
 from broker.groups.offset_audit import LINES_MAX
 from tests.api.http.real_groups import C, group_cluster
+from tests.api.kafka.group_requests import commit, coordinator, stable
 from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.test_groups import commit, coordinator, stable
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic

@@ -11,7 +11,7 @@ import pytest
 import structlog
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from api.node_tls import NodeTls, _handshake, read_node_tls
+from api.node_tls import _handshake, read_node_tls
 from broker.configuration.config import ConfigError, load_config
 from cli.client.http_client import trusting_context
 from cli.local import readiness
@@ -20,16 +20,9 @@ from kraft.quorum_config import PeerTls
 from kraft.tls import refused_handshakes
 from kraft.tls.contexts import client_context, server_context
 from tests.api.certificate_kinds import ACCEPTED, NAMES, REFUSED, ROOT, Kind, issue
+from tests.api.handshakes import node_tls, refusal
 
 PROJECT = Path(__file__).resolve().parents[2]
-
-
-def node_tls(files: dict[str, Path], *more: str) -> tuple[NodeTls, list[str]]:
-    """A node with these files on every link, where all clients show certificates."""
-    settings = [f"{link}.ssl.{name}={path}" for link in ("http", "kafka", "peer") for name, path in files.items()]
-    settings += ["http.listeners=https://127.0.0.1:0", "http.ssl.client.auth=required", "listeners=SSL://127.0.0.1:0"]
-    config, warnings = load_config(None, {}, [*settings, *more])
-    return read_node_tls(config, warnings), warnings
 
 
 def refusals(files: dict[str, Path], monkeypatch) -> dict[str, str | None]:
@@ -53,23 +46,6 @@ def refusals(files: dict[str, Path], monkeypatch) -> dict[str, str | None]:
     }
     pairs = {name: (one, client) for name, one in listeners.items()} | {n: (server, one) for n, one in clients.items()}
     return {name: refusal(*pair) for name, pair in pairs.items()}
-
-
-def refusal(server: ssl.SSLContext, client: ssl.SSLContext) -> str | None:
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    sides = [
-        client.wrap_bio(to_client, to_server, server_hostname="127.0.0.1"),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    ]
-    for side in sides * 4:
-        try:
-            side.do_handshake()
-        except ssl.SSLWantReadError:
-            continue
-        except ssl.SSLError as error:
-            return str(error)
-    assert all(side.version() for side in sides)
-    return None
 
 
 @pytest.mark.parametrize("kind", ACCEPTED)

@@ -14,7 +14,7 @@ from broker.formation.formation_users import FORMATION_USERS, create_users, plan
 from cli.kafka_tools.storage import kafka_storage
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import is_password
-from tests.broker.access.test_first_user import Controller
+from tests.broker.access.refusing_controller import Controller
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 VARIABLE = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG"

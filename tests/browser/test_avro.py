@@ -8,7 +8,7 @@ from playwright.async_api import expect
 from api.http.settings import HttpSettings
 from tests.api.http.real_groups import C, GroupApi
 from tests.api.http.schema_registries import schema_registry
-from tests.browser.test_messages import octets, rows, text
+from tests.browser.messages_page import octets, rows, text
 from tests.clusters import RealCluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

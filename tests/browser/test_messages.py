@@ -8,38 +8,10 @@ import subprocess
 import pytest
 from playwright.async_api import expect
 
+from tests.browser.messages_page import TOPICS, address, create, octets, rows, text, write
 from tests.faults.harness import KRAFT
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
-
-TOPICS = "/v3/clusters/-/topics"
-
-
-def text(content):
-    return {"type": "STRING", "data": content}
-
-
-def octets(content):
-    return {"type": "BINARY", "data": base64.b64encode(content).decode()}
-
-
-def create(cluster, topic, *, partitions=1, **configs):
-    settings = [{"name": name.replace("_", "."), "value": value} for name, value in configs.items()]
-    with cluster[1].client() as client:
-        body = {"topic_name": topic, "partitions_count": partitions, "configs": settings}
-        answer = client.request("POST", TOPICS, json.dumps(body).encode())
-    assert 201 == answer.status, answer.body
-
-
-def write(cluster, topic, *records):
-    entries = [{"id": str(index), **record} for index, record in enumerate(records)]
-    with cluster[1].client(timeout_s=30) as client:
-        answer = client.request("POST", f"{TOPICS}/{topic}/records:batch", json.dumps({"entries": entries}).encode())
-    assert [] == answer.json()["failures"]
-
-
-def address(cluster, topic="", query="", node=1):
-    return f"http://127.0.0.1:{cluster[node].port}/console" + (f"/messages?topic={topic}{query}" if topic else "")
 
 
 @pytest.fixture(scope="module")
@@ -53,10 +25,6 @@ def orders(cluster):
     ]
     records[5]["headers"] = [{"name": "trace", "value": base64.b64encode(b"t5").decode()}]
     write(cluster, "orders", *records)
-
-
-def rows(tab):
-    return tab.get_by_role("grid", name="Records").locator("tbody tr[aria-rowindex]")
 
 
 async def test_one_opens_a_topic_and_a_record_and_shares_its_address(tab, cluster, orders):

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.test_messages import address, create, rows, text, write
+from tests.browser.messages_page import address, create, rows, text, write
 from tests.faults.harness import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

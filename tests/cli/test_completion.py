@@ -8,8 +8,8 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from cli.main import root
-from tests.cli.test_http_client import closed_port
-from tests.cli.test_real_cluster import KRAFT
+from tests.cli.closed_port import closed_port
+from tests.cli.real_cluster import KRAFT
 
 
 @pytest.fixture

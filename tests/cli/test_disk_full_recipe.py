@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_real_cluster import KRAFT, PROJECT, Cluster
+from tests.cli.real_cluster import KRAFT, PROJECT, Cluster
+from tests.faults.ballast import MIB, occupy
 from tests.faults.harness import wait_until
-from tests.faults.test_full_disk import MIB, occupy
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -13,7 +13,7 @@ from cli.diagnosis import disks, network
 from cli.diagnosis.network import HTTP, KAFKA, Address, Visit, network_findings, visit_all
 from cli.main import run
 from cli.security.authority import Authority
-from tests.cli.test_http_client import closed_port
+from tests.cli.closed_port import closed_port
 
 
 def findings(printed):

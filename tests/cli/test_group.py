@@ -16,7 +16,7 @@ from cli.local.data_directory import read_cluster
 from cli.main import run
 from cli.records.group_consumer import GroupConsumer
 from cli.terminal.failure import ExitCode, Failure
-from tests.cli.test_real_cluster import Cluster
+from tests.cli.real_cluster import Cluster
 
 HEADINGS = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID HOST CLIENT-ID"
 

@@ -11,12 +11,7 @@ from cli.client.bootstrap import Server, parse_server
 from cli.client.http_client import HttpClient, OutcomeUnknown
 from cli.security.authority import Authority
 from cli.terminal.failure import Failure
-
-
-def closed_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+from tests.cli.closed_port import closed_port
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cli.main import run
-from tests.cli.test_real_cluster import KRAFT
+from tests.cli.real_cluster import KRAFT
 
 FULL = Path("/dev/full")
 

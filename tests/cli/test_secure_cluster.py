@@ -12,24 +12,11 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.cli.test_real_cluster import Cluster
+from tests.cli.real_cluster import SecureCluster
 from tests.faults.harness import wait_until
 
 TOPICS = "/v3/clusters/-/topics"
 SEND = 'print(producer.send("clients", b"kafka-python").get(30).offset)'
-
-
-class SecureCluster(Cluster):
-    @property
-    def nodes(self):
-        return json.loads((self.folder / "kraft-data" / "cluster.json").read_text())["nodes"]
-
-    @property
-    def password(self) -> str:
-        return (self.folder / "kraft-data" / "security" / "admin-password").read_text().strip()
-
-    def settings(self, language: str, *arguments: str) -> str:
-        return self.run("client-config", "--for", language, "--with-password", *arguments).decode()
 
 
 @pytest.fixture(scope="module")

@@ -8,8 +8,8 @@ import pytest
 from cli.local.data_directory import write_cluster
 from cli.local.formation import plan
 from cli.main import run
+from tests.cli.closed_port import closed_port
 from tests.cli.fake_cluster import FakeCluster
-from tests.cli.test_http_client import closed_port
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests.cli.test_real_cluster import KRAFT
+from tests.cli.real_cluster import KRAFT
 
 STREAMS = ("stdin", "stdout", "stderr")
 

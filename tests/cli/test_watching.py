@@ -18,8 +18,8 @@ from cli.group import describe
 from cli.local.data_directory import SecureAccess, write_cluster
 from cli.local.formation import plan
 from cli.main import run
-from tests.cli.test_real_cluster import KRAFT
-from tests.cli.test_top import EVIL, serve
+from tests.cli.fake_metrics import EVIL, serve
+from tests.cli.real_cluster import KRAFT
 
 ENTERED, LEFT = b"\x1b[?1049h", b"\x1b[?1049l"
 

@@ -4,10 +4,10 @@ import uuid
 
 import pytest
 
+from tests.clients.calls import produce
 from tests.clients.conversation import ClientError
+from tests.clients.members import PATIENCE_S, Member, new_group
 from tests.clients.records import numbered
-from tests.clients.test_groups import PATIENCE_S, Member, new_group
-from tests.clients.test_produce import produce
 from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long

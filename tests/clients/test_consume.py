@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.clients.calls import produce, read
 from tests.clients.records import now_ms, numbered, record, values
-from tests.clients.test_produce import produce, read
 from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long

@@ -4,9 +4,9 @@ import contextlib
 
 import pytest
 
+from tests.clients.calls import READS_NO_EMPTY, produce, read
 from tests.clients.features import CLIENTS, CODECS
 from tests.clients.records import contents, odd
-from tests.clients.test_produce import READS_NO_EMPTY, produce, read
 
 pytestmark = pytest.mark.long
 

@@ -3,9 +3,9 @@
 import pytest
 
 from broker.coordination.host import key_hash
+from tests.clients.calls import produce, read
+from tests.clients.members import PATIENCE_S, Member, fill, new_group
 from tests.clients.records import numbered, values
-from tests.clients.test_groups import PATIENCE_S, Member, fill, new_group
-from tests.clients.test_produce import produce, read
 from tests.faults.harness import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]

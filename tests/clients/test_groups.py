@@ -1,51 +1,16 @@
 """Members of a group share the partitions, also after one leaves or dies, and resume at the committed offsets."""
 
-import uuid
-
 import pytest
 
-from tests.clients.records import numbered, values
-from tests.clients.test_produce import produce
+from tests.clients.members import PARTITIONS, PATIENCE_S, Member, fill, new_group
 from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long
-PARTITIONS = 4
-SESSION_MS = 6_000
-PATIENCE_S = 60.0
-
-
-class Member:
-    """The process of one member, and everything that it has reported."""
-
-    def __init__(self, client, group, topic, *, strategy="range", session_ms=SESSION_MS):
-        self.client = client
-        self.taken = []
-        self.assignment = []
-        client.call("join", group=group, topics=[topic], strategy=strategy, session_timeout_ms=session_ms)
-
-    def look(self):
-        state = self.client.call("state")
-        self.assignment = [partition for _, partition in state["assignment"]]
-        self.taken += values(state["records"])
-        return self.assignment
-
-    def has(self, numbers):
-        self.look()
-        return set(numbers) <= set(self.taken)
-
-
-def new_group():
-    return f"g-{uuid.uuid4().hex[:12]}"
 
 
 def share_everything(*members):
     """Between them they have each partition once."""
     return list(range(PARTITIONS)) == sorted(partition for member in members for partition in member.look())
-
-
-def fill(client, topic, numbers):
-    for partition in range(PARTITIONS):
-        produce(client, topic, numbered([one for one in numbers if one % PARTITIONS == partition], partition=partition))
 
 
 def two_members(name, client, clients, topics, *, strategy="range"):

@@ -2,28 +2,18 @@
 
 import pytest
 
+from tests.clients.calls import READS_NO_EMPTY, produce, read
 from tests.clients.features import ACKS, CODECS
 from tests.clients.records import contents, large, numbered, odd, values
 from tests.faults.harness import wait_until
 
 pytestmark = pytest.mark.long
-READS_NO_EMPTY = "reads an empty key, value or header as null"
-
-
-def produce(client, topic, records, *, compression="none", acks="all", idempotent=False):
-    return client.call(
-        "produce", topic=topic, compression=compression, acks=acks, idempotent=idempotent, records=records
-    )
 
 
 def same(client, sent, found):
     """What was read is what was written, as far as this client has a way to say it."""
     whole = {"times": client.sets_time, "headers": client.reads_headers, "empty": client.reads_empty}
     assert contents(sent, **whole) == contents(found, **whole)
-
-
-def read(client, topic, count, *, partition=0, offset=0, isolation="read_uncommitted"):
-    return client.call("read", topic=topic, partition=partition, offset=offset, count=count, isolation=isolation)
 
 
 @pytest.mark.feature("compression {codec}")

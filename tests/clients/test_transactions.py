@@ -9,11 +9,11 @@ import uuid
 
 import pytest
 
+from tests.clients.calls import produce, read
 from tests.clients.conversation import CALL_S, ClientError
+from tests.clients.members import Member, new_group
 from tests.clients.observer import OFFSETS, PATIENCE_S, TRANSACTIONS
 from tests.clients.records import numbered, values
-from tests.clients.test_groups import Member, new_group
-from tests.clients.test_produce import produce, read
 from tests.faults.harness import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

@@ -5,8 +5,8 @@ import signal
 from collections.abc import Iterable
 
 from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.replicated_workload import ReplicatedWorkload
-from tests.faults.test_replication import PARTITIONS, TOPIC
 
 
 class RollingRestarts:

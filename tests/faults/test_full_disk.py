@@ -3,20 +3,19 @@
 Uses a tmpfs of a few MiB, which needs the right to mount.
 """
 
-import contextlib
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.faults.ballast import MIB, occupy
 from tests.faults.checker import check
 from tests.faults.client import Answer, Client
 from tests.faults.conftest import Form
 from tests.faults.harness import Cluster, wait_until
 from tests.faults.history import Final, Operation, Outcome
 
-MIB = 1 << 20
 DISK_BYTES = 24 * MIB
 RESERVED_BYTES = 4 * MIB
 RECORDS, RECORD_BYTES = 25, 8000
@@ -150,13 +149,6 @@ def test_a_disk_filled_by_other_processes_is_used_again_when_it_has_space(cluste
         wait_until(lambda: is_written(client, "orders", history, f"after-{len(history)}"), "there is space again")
         assert [] == check([*history, *end_of(client, "orders")])
         assert [] == client.get("/v3/clusters/-/health").json()["reasons"]
-
-
-def occupy(ballast: Path) -> None:
-    """Take every free byte of the disk."""
-    with ballast.open("wb", buffering=0) as file, contextlib.suppress(OSError):
-        while file.write(bytes(MIB // 16)):
-            pass
 
 
 def rest(client: Client) -> None:

@@ -6,7 +6,8 @@ import pytest
 
 from tests.faults.conftest import Form
 from tests.faults.harness import Cluster, Node, wait_until
-from tests.faults.test_rolling_upgrade import ask, last_release
+from tests.faults.rolling_restarts import ask
+from tests.faults.upgrades import last_release
 
 TOPIC = "t"
 PARTITIONS = 3

@@ -10,7 +10,7 @@ from tests.faults import judgement as judging
 from tests.faults.harness import Deadline, Node
 from tests.faults.history import Final, Operation, Outcome, Poll, Send
 from tests.faults.judgement import Judgement, judge
-from tests.faults.test_replica_logs import batch, broken, write
+from tests.faults.written_logs import batch, broken, write
 
 A, B = Send("t-0", ("a",), 0, 1, Outcome.ACKNOWLEDGED, (0,)), Send("t-0", ("b",), 2, 3, Outcome.ACKNOWLEDGED, (1,))
 LOG = ((0, "a"), (1, "b"))

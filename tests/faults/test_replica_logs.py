@@ -4,26 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness import Deadline, Node
-from tests.faults.record_batches import decode, encode
+from tests.faults.harness import Deadline
+from tests.faults.record_batches import decode
 from tests.faults.replica_logs import read_replica, settled_replicas
-
-
-def write(folder: Path, node_id: int, *batches: bytes) -> Node:
-    """A node's folder with one partition, t-0; batches of one record each."""
-    partition = folder / f"node-{node_id}" / "data" / "t-0.topicid"
-    partition.mkdir(parents=True)
-    placed = b"".join(offset.to_bytes(8, "big") + batch[8:] for offset, batch in enumerate(batches))
-    (partition / f"{0:020}.log").write_bytes(placed)
-    return Node(node_id, folder / f"node-{node_id}", 0, 0)
-
-
-def batch(value: str) -> bytes:
-    return encode((value,), timestamp_ms=0)
-
-
-def broken(whole: bytes) -> bytes:
-    return whole[:-1] + bytes([whole[-1] ^ 1])
+from tests.faults.written_logs import batch, broken, write
 
 
 def test_a_broken_batch_is_reported_and_the_next_ones_are_read(tmp_path: Path):

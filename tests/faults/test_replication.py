@@ -12,13 +12,9 @@ from tests.faults.battlefield import SESSION_TIMEOUT_MS, battlefield
 from tests.faults.conftest import Form
 from tests.faults.fault_kinds import KINDS, Strike, draw_victim
 from tests.faults.harness import Cluster, wait_until
-from tests.faults.history import Send, counts
-from tests.faults.judgement import Judgement, judge
+from tests.faults.replicated_topic import PARTITIONS, TOPIC, end, made_topic
 from tests.faults.replicated_workload import ReplicatedWorkload
-from tests.faults.tally import longest_silence_s
 
-TOPIC = "payments"
-PARTITIONS = 6
 STRIKE_S_MAX = 10.0
 LONG_S = float(os.environ.get("KRAFT_FAULT_SECONDS", "30"))
 
@@ -26,25 +22,6 @@ LONG_S = float(os.environ.get("KRAFT_FAULT_SECONDS", "30"))
 def begin(form: Form, chance: random.Random) -> tuple[Cluster, ReplicatedWorkload]:
     cluster = form(3, f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}", "log.retention.ms=-1")
     return cluster, made_topic(cluster, chance)
-
-
-def made_topic(cluster: Cluster, chance: random.Random) -> ReplicatedWorkload:
-    with cluster[1].client() as client:
-        created = client.create_topic(TOPIC, PARTITIONS, {"min.insync.replicas": "2"}, replication_factor=3)
-        assert created.topic_id is not None
-    return ReplicatedWorkload(list(cluster.nodes.values()), TOPIC, PARTITIONS, chance)
-
-
-def end(cluster: Cluster, workload: ReplicatedWorkload, summary: str = "") -> None:
-    """Read through the leaders and from each node's disk, and run the checker."""
-    judgement = Judgement()
-    judge(judgement, cluster, TOPIC, PARTITIONS, workload)
-    sends = [operation for operation in workload.history if isinstance(operation, Send)]
-    longest_s = longest_silence_s(sends, 0, float("inf"))
-    print(f"{counts(workload.history)}; {workload.retried} retries; no write for {longest_s:.1f} s at most; {summary}")  # noqa: T201 - how much the run proved
-    assert [] == judgement.violations
-    judgement.raise_first()
-    assert judgement.is_judged
 
 
 def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, chance: random.Random):

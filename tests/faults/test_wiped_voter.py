@@ -8,10 +8,9 @@ import pytest
 
 from tests.faults.conftest import Form
 from tests.faults.harness import KRAFT, Cluster, Node, wait_until
+from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
 
 NO_ELECTION_S = 3.0
-WITH_LEAVE = "--format-directory"
-"""The option that `kraft node --format` passes to the process of the node."""
 
 
 def wipe(node: Node) -> None:
@@ -60,10 +59,6 @@ def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form
     another.start()
     cluster.wait_ready()
     wait_for_topics(cluster, wanted)
-
-
-def counts_in_quorum(leader: Node, node: Node) -> bool:
-    return all(voter["directory_ok"] for voter in leader.quorum()["voters"] if voter["node_id"] == node.node_id)
 
 
 def test_an_empty_log_wins_no_election_over_what_only_a_stopped_voter_knows(form: Form):

@@ -1,10 +1,12 @@
 """What a follower keeps, cuts and acknowledges, and what a leader counts: each test fails without its guard (S16)."""
 
 import msgspec
+import pytest
 
 from kraft.replication_progress import DENIALS_MAX, WINDOW_MESSAGES, Mode, ReplicationProgress
 from kraft.snapshot import Snapshot
 from tests.kraft.peer_messages import Peer, entry
+from tests.kraft.quorum_mutants import older_terms_are_counted
 from tests.kraft.simulated_cluster import simulated
 
 FORMED = (2, 0)
@@ -162,6 +164,11 @@ def test_an_entry_of_an_older_term_is_committed_only_by_one_of_the_leaders_own()
         assert core.committed < old, "a majority has it, of an older term"
         two.acknowledge(core.term, core.journal.last_index)
         assert core.committed == core.journal.last_index
+
+
+def test_a_leader_that_counts_older_terms_is_found():
+    with older_terms_are_counted(), pytest.raises(AssertionError, match="of an older term"):
+        test_an_entry_of_an_older_term_is_committed_only_by_one_of_the_leaders_own()
 
 
 def test_an_acknowledgement_beyond_the_leaders_log_is_not_counted():

@@ -6,8 +6,8 @@ import ssl
 import pytest
 
 from kraft.unsent_bytes import unacknowledged_bytes, unsent_bytes
+from tests.kraft.peer_authority import Authority
 from tests.kraft.quorum_harness import until
-from tests.kraft.test_peer_tls import Authority
 
 SIZE_BYTES = 8 << 20
 

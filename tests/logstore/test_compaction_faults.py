@@ -21,26 +21,10 @@ from tests.logstore.cleaning_harness import (
     read_batches,
     read_keyed,
 )
+from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
-
-
-class PowerCutError(Exception):
-    pass
-
-
-class FragileStorage(SimulatedStorage):
-    """Loses power before the n-th change from now on."""
-
-    changes_left = -1
-
-    def _enter(self, operation, path):
-        if operation in {"pwrite", "rename", "unlink", "fdatasync", "fsync_directory", "truncate", "open"}:
-            if self.changes_left == 0:
-                raise PowerCutError
-            self.changes_left -= 1
-        super()._enter(operation, path)
 
 
 def filled(owner, rounds=24, config=COMPACT, epochs=1):

@@ -10,9 +10,9 @@ from logstore.inspection import Severity, verify_directory
 from logstore.log_config import LogConfig
 from logstore.shortening import Shortening, find_cut
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
+from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.test_compaction_faults import FragileStorage, PowerCutError
 from tests.logstore.transaction_harness import end, read_committed, send
 from wire.errors import RefusedError
 

@@ -4,35 +4,22 @@
 see hosts.sh. Needs root.
 """
 
-import functools
 import os
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.faults.test_rolling_upgrade import LAST_RELEASE, unpack
-from tests.packaging.test_install import build_wheel
+from tests.faults.upgrades import LAST_RELEASE, unpack
+from tests.machines.namespaces import OWN, why_not
+from tests.packaging.wheels import build_wheel
 
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[1]
 PAGE = PROJECT / "docs" / "machines.md"
-OWN = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 HOSTS = ("kafka1", "kafka2", "kafka3")
-TOOLS = ("unshare", "nsenter", "setpriv", "ip", "useradd")
 LOGIN = "$(kraft client-config --for librdkafka --with-password --ca-file kraft-hosts/security/ca.pem | grep '^[a-z]')"
-
-
-@functools.cache
-def why_not() -> str:
-    """Why this machine can't play several hosts; empty if it can."""
-    if os.geteuid() != 0:
-        return "needs root"
-    if missing := [tool for tool in TOOLS if shutil.which(tool, path=f"{os.environ['PATH']}:/usr/sbin:/sbin") is None]:
-        return f"there is no {missing[0]} here"
-    return "" if subprocess.run([*OWN, "true"], capture_output=True, check=False).returncode == 0 else "no namespaces"
 
 
 def commands(heading: str) -> str:

@@ -15,49 +15,11 @@ from broker.configuration.config_values import ConfigError
 from broker.configuration.container_settings import container_settings
 from cli.local.ports import free_ports
 from scripts.hatch_build import PACKAGES as WHEEL_PACKAGES
+from tests.packaging.testcontainers_settings import HOST_NAME, TESTCONTAINERS
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
 IMAGE = PROJECT / "scripts" / "container"
-HOST_NAME = "3f1d2c"
 IN_TIME_S = 30
-COMMON = {
-    "KAFKA_INTER_BROKER_LISTENER_NAME": "BROKER",
-    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1",
-    "KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS": "1",
-    "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
-}
-QUORUM = {
-    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
-    "KAFKA_PROCESS_ROLES": "broker,controller",
-    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
-    "KAFKA_NODE_ID": "1",
-    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094",
-    "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": "9223372036854775807",
-    "KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR": "1",
-    "KAFKA_TRANSACTION_STATE_LOG_MIN_ISR": "1",
-}
-TESTCONTAINERS = {
-    "java": COMMON | QUORUM | {
-        "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw",
-        "KAFKA_LISTENERS": "PLAINTEXT://:9092,BROKER://:9093,CONTROLLER://:9094",
-        "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://localhost:32768,BROKER://{HOST_NAME}:9093",
-    },
-    "go and node": COMMON | QUORUM | {
-        "KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE": "false",
-        "KAFKA_BROKER_ID": "1",
-        "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://0.0.0.0:9094",
-        "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://localhost:32768,BROKER://{HOST_NAME}:9092",
-    },
-    "python": COMMON | {
-        "KAFKA_BROKER_ID": "1",
-        "KAFKA_ZOOKEEPER_CONNECT": "localhost:2181",
-        "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": "10000000",
-        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092",
-        "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://localhost:32768,BROKER://{HOST_NAME}:9092",
-    },
-}  # fmt: skip
-"""What the modules of each language set for a container, with the advertised listeners of their start scripts."""
 
 
 def node_config(environ, in_file=None):

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.machines.test_machines import OWN, why_not
-from tests.packaging.test_container import TESTCONTAINERS
+from tests.machines.namespaces import OWN, why_not
+from tests.packaging.testcontainers_settings import TESTCONTAINERS
 
 pytestmark = pytest.mark.long
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.test_install import PROJECT, run
+from tests.packaging.wheels import PROJECT, run
 
 TLS_TESTS = (
     "tests/api/test_trust.py",

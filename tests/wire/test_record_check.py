@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wire.test_record_filter import view
+from tests.wire.batch_view import view
 from wire import compression, record_check, record_filter
 from wire.compression import Compression, compress
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError

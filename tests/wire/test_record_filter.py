@@ -4,9 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.wire.batch_view import view
 from wire.compression import Compression
 from wire.errors import ErrorCode, RefusedError
-from wire.record_batch import HEADER_BYTES, RecordBatch, build_batch, read_header, rebuild_batch
+from wire.record_batch import HEADER_BYTES, build_batch, rebuild_batch
 from wire.record_filter import (
     delete_horizon_ms,
     empty_batch,
@@ -19,13 +20,6 @@ from wire.record_filter import (
 BYTES = st.one_of(st.none(), st.binary(max_size=80), st.sampled_from([b"x" * 64, b"x" * 9000, b"x" * 20_000]))
 HEADERS = st.lists(st.tuples(st.text(max_size=3), BYTES), max_size=2)
 RECORDS = st.lists(st.tuples(BYTES, BYTES, HEADERS, st.integers(-(2**40), 2**40)), min_size=1, max_size=90)
-
-
-def view(buffer) -> RecordBatch:
-    batch = read_header(bytes(buffer))
-    assert batch is not None
-    assert batch.crc_is_valid()
-    return batch
 
 
 @given(records=RECORDS, seed=st.randoms(use_true_random=False), horizon_ms=st.one_of(st.none(), st.integers(0, 2**45)))

@@ -5,7 +5,7 @@ from broker.replication.replica import ACKS_ALL
 from broker.transactions import directory, hanging, orphans
 from broker.transactions.calls import AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import TransactionPartition
-from tests.broker.transactions.test_transactions_on_nodes import retried
+from tests.broker.transactions.retries import retried
 from tests.clusters import until
 from wire.record_batch import build_batch
 

@@ -11,8 +11,8 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.deciding.controller import Controller
 from metadata.requests import AlterUserRequest, SetAccessControlRequest, SetMetadataVersionRequest
+from tests.api.http.logins import basic
 from tests.api.http.real_groups import C, group_cluster
-from tests.api.http.test_logins import basic
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.clusters import until
 

@@ -5,8 +5,8 @@ import pytest
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.shard import GroupShard
+from tests.api.http.instance_client import Client
 from tests.api.http.real_groups import group_cluster
-from tests.api.http.test_consumer_instances import Client
 from wire.errors import ErrorCode
 
 

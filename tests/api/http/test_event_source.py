@@ -5,9 +5,9 @@ import pytest
 from api.http.protocol.errors import ApiError
 from api.http.streams import positions
 from tests.api.http.conftest import quick
+from tests.api.http.event_streams import NDJSON, SSE, TOPIC, Events
+from tests.api.http.quota_requests import limit, write
 from tests.api.http.raw_connection import RawConnection
-from tests.api.http.test_quotas import limit, write
-from tests.api.http.test_streams import NDJSON, SSE, TOPIC, Events
 from tests.clusters import until
 
 STREAM = f"{TOPIC}/records:stream"

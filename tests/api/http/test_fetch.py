@@ -9,18 +9,9 @@ import msgpack
 import pytest
 
 from tests.api.http.conftest import quick
+from tests.api.http.sent_batches import BATCHES, PATH, send
 from tests.clusters import until
 from wire.record_batch import build_batch, iterate_batches
-
-PATH = "/v3/clusters/-/topics/t/partitions/0/records"
-BATCHES = {"Content-Type": "application/vnd.kafka.recordbatch"}
-
-
-async def send(api, *values: bytes | None, key: bytes | None = None, timestamp: int = 1000) -> None:
-    """One batch of these values."""
-    batch = build_batch([(key, value, (), timestamp + n) for n, value in enumerate(values)])
-    answer = await api("POST", PATH, data=bytes(batch), headers=BATCHES)
-    assert 200 == answer.status, answer
 
 
 async def test_a_fetch_says_where_it_stands(api):

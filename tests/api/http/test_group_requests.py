@@ -10,8 +10,8 @@ from api.http.protocol.errors import RETRIABLE, ApiError, damaged_range_error
 from broker.groups.classic.member import Joining
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from metadata.requests import CreateTopicRequest
+from tests.api.http.instance_client import Client, instance_of
 from tests.api.http.real_groups import C, group_cluster
-from tests.api.http.test_consumer_instances import Client, instance_of
 from tests.clusters import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol

@@ -6,7 +6,6 @@ import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor
 
-import aiohttp
 import pytest
 
 from broker.access import passwords
@@ -15,20 +14,17 @@ from broker.access.tokens import Tokens
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterAclsRequest, AlterUserRequest, SetMetadataVersionRequest
+from tests.api.http.logins import basic
 from tests.api.http.raw_connection import RawConnection
-from tests.api.http.test_record_stream import document
+from tests.api.http.record_documents import document
 from tests.api.kafka.rights import allow
-from tests.broker.access.test_tokens import NOW_S, RSA, Clock, Issuer, key_set, signed
+from tests.broker.access.token_issuer import NOW_S, RSA, Clock, Issuer, key_set, signed
 from tests.clusters import until
 
 SOON_S = 0.5
 """Kafka stops a reader within this time."""
 RECORDS = "/v3/clusters/-/topics/t/partitions/{}/records"
 READ, WRITE = (allow("alice", one, ResourceType.TOPIC, "t") for one in (Operation.READ, Operation.WRITE))
-
-
-def basic(user, password=None):
-    return {"Authorization": aiohttp.encode_basic_auth(user, password or user)}
 
 
 @pytest.fixture

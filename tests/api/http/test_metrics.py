@@ -3,21 +3,19 @@
 import asyncio
 import random
 import re
-from collections import defaultdict
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 from aiohttp.http_writer import StreamWriter
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
-from prometheus_client import parser
-from prometheus_client.openmetrics import parser as openmetrics_parser
 
 from api.http.metrics import group_series, partition_series
 from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import gauge, labels_of
 from broker.replication import replica_role
 from tests.api.http.real_groups import group_cluster
+from tests.api.http.scrapes import Scraped
 from tests.clusters import until
 
 SIZE = 3
@@ -35,54 +33,6 @@ async def api(tmp_path, monkeypatch):
     monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
     async with group_cluster(tmp_path) as made:
         yield made
-
-
-async def scrape(api, node, **options):
-    """The node's samples by name and labels."""
-    answer = await api("GET", "/metrics", node=node, **options)
-    assert 200 == answer.status, answer
-    is_open = "openmetrics" in answer.headers["Content-Type"]
-    parse = openmetrics_parser.text_string_to_metric_families if is_open else parser.text_string_to_metric_families
-    samples = {}
-    for family in parse(answer.body.decode()):
-        assert family.documentation
-        for sample in family.samples:
-            key = sample.name, frozenset(sample.labels.items())
-            assert key not in samples, f"{key} twice"
-            samples[key] = sample.value
-    return samples
-
-
-class Scraped:
-    """What Prometheus knows after one scrape of each running node."""
-
-    def __init__(self, by_node):
-        self.by_node = by_node
-
-    @classmethod
-    async def all(cls, api, **options):
-        nodes = [node.broker_id for node in api.cluster.running_nodes]
-        found = await asyncio.gather(*(scrape(api, node, **options) for node in nodes))
-        return cls(dict(zip(nodes, found, strict=True)))
-
-    def series(self, name):
-        """The values of each series, by its labels and the node that has it."""
-        found = defaultdict(dict)
-        for node, samples in self.by_node.items():
-            for (series, labels), value in samples.items():
-                if series == name:
-                    found[labels][node] = value
-        return found
-
-    def sum(self, name, **labels):
-        """As `sum(name{labels})`: an empty label is one that the series must not have. None if there is no series."""
-        values = [
-            value
-            for pairs, by_node in self.series(name).items()
-            if all(dict(pairs).get(key, "") == wanted for key, wanted in labels.items())
-            for value in by_node.values()
-        ]
-        return sum(values) if values else None
 
 
 async def scraped_with_lags(api, count):

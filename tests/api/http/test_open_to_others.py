@@ -5,7 +5,7 @@ import pytest
 from metadata.access.access_state import AccessControl
 from metadata.requests import SetAccessControlRequest
 from tests.api.http.conftest import quick
-from tests.api.http.test_logins import basic
+from tests.api.http.logins import basic
 
 
 @pytest.fixture

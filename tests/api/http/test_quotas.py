@@ -1,18 +1,16 @@
 """HTTP clients above a quota get 429 with the time after which they may go on."""
 
 import asyncio
-from base64 import b64encode
 
 import pytest
 
 from api.http.access.quotas import CLIENT_ID
 from api.http.routing.forwarding import FORWARDED
 from api.http.streams import stream
+from tests.api.http.quota_requests import QUOTAS, limit, write
 from tests.api.http.raw_connection import RawConnection
 from tests.clusters import until
 
-QUOTAS = "/v3/clusters/-/quotas"
-WRITES = "/topics/t"
 READS = "/v3/clusters/-/topics/t/partitions/0/records"
 KIB = 1024
 
@@ -35,17 +33,6 @@ def clock(cluster) -> Clock:
     for node in cluster.nodes:
         node.quota_usage._clock = clock
     return clock
-
-
-async def limit(api, entity, **limits):
-    answer = await api("POST", f"{QUOTAS}:alter", json={"data": [{"entity": entity, "limits": limits}]})
-    assert 204 == answer.status, answer
-
-
-async def write(api, size_bytes, **options):
-    record = b64encode(bytes(size_bytes)).decode()
-    headers = {"Content-Type": "application/vnd.kafka.binary.v2+json", **options.pop("headers", {})}
-    return await api("POST", WRITES, json={"records": [{"value": record}]}, headers=headers, **options)
 
 
 async def test_a_writer_above_its_limit_is_refused_until_later(api, cluster, clock):

@@ -8,7 +8,7 @@ from api.http.reads.group_records import decode_group_record
 from broker.groups.classic.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.records import GroupMetadataValue, MemberMetadata, group_record, offset_record
-from tests.api.http.test_fetch import send
+from tests.api.http.sent_batches import send
 from wire.records import Record
 
 

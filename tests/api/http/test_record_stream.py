@@ -9,14 +9,11 @@ from api.http.protocol.errors import ApiError
 from api.http.writes.document_stream import DocumentStream
 from tests.api.http.conftest import quick
 from tests.api.http.raw_connection import RawConnection
+from tests.api.http.record_documents import document
 from tests.clusters import until
 
 RECORDS = "/v3/clusters/-/topics/t/records"
 JSON = {"Content-Type": "application/json"}
-
-
-def document(text: str) -> bytes:
-    return json.dumps({"value": {"type": "STRING", "data": text}}).encode()
 
 
 async def chunked(*pieces: bytes):

@@ -16,12 +16,9 @@ from api.http.streams.events import StreamEvent
 from api.http.streams.record_filter import RecordFilter
 from metadata.requests import CreatePartitionsRequest
 from tests.api.http.conftest import waits_for_leaders
+from tests.api.http.event_streams import NDJSON, SSE, TOPIC, Events
 from tests.clusters import until
 from wire.record_batch import Compression, build_batch
-
-TOPIC = "/v3/clusters/-/topics/t"
-SSE = {"Accept": "text/event-stream"}
-NDJSON = {"Accept": "application/x-ndjson"}
 
 
 async def send(api, *values: bytes, partition: int = 0, key: bytes | None = None, **options) -> None:
@@ -30,43 +27,6 @@ async def send(api, *values: bytes, partition: int = 0, key: bytes | None = None
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", f"{TOPIC}/partitions/{partition}/records", data=bytes(batch), headers=headers)
     assert 200 == answer.status, answer
-
-
-class Events:
-    """The events of an open stream, as a browser reads them."""
-
-    def __init__(self, response):
-        self.response = response
-        self.last_id = None
-
-    async def next(self):
-        """The next event that a page would get: its name and content."""
-        name, data = "message", None
-        async with asyncio.timeout(20):
-            while True:
-                line = await self.response.content.readline()
-                assert line, "the stream ended"
-                field, _, text = line.decode().rstrip("\n").partition(": ")
-                if field == "id":
-                    self.last_id = text
-                elif field == "event":
-                    name = text
-                elif field == "data":
-                    data = msgspec.json.decode(text)
-                elif not field and data is not None:
-                    msgspec.convert(data, FetchedRecord if name == "message" else StreamEvent)
-                    return name, data
-
-    async def values(self, count: int) -> list[str]:
-        found = [await self.next() for _ in range(count)]
-        assert {"message"} == {name for name, _ in found}, found
-        return [record["value"]["data"] for _, record in found]
-
-    async def begun(self):
-        while not self.last_id:
-            line = await self.response.content.readline()
-            self.last_id = line.decode().strip().partition("id: ")[2]
-        return self
 
 
 @asynccontextmanager

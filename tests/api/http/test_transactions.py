@@ -15,7 +15,7 @@ from cli.main import run
 from metadata.broker_reports import BrokerReport, HangingTransactions, troubles_of
 from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
 from tests.api.http.real_groups import C, group_cluster
-from tests.api.http.test_metrics import Scraped
+from tests.api.http.scrapes import Scraped
 from tests.broker.nodes import PATIENT
 from tests.clusters import until
 

@@ -20,9 +20,9 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from tests.api.kafka.blocking_clients import in_thread
 from tests.api.kafka.messages import produce
 from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.test_clients import in_thread
 from tests.clusters import RealCluster, until
 from wire.messages import ApiKey
 

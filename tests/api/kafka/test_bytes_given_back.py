@@ -15,9 +15,9 @@ from api.kafka.flow import incoming
 from api.kafka.records import produce as produce_api
 from api.kafka.settings import KafkaSettings
 from logstore.storage import PosixStorage
+from tests.api.kafka.large_records import filled, request_of
 from tests.api.kafka.messages import batch, fetch, produce, produced
 from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.test_memory import filled, request_of
 from tests.api.slow_reader import WINDOW_BYTES
 from tests.clusters import until
 from wire.errors import ErrorCode

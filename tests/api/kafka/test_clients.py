@@ -11,6 +11,7 @@ import aiokafka
 import confluent_kafka
 import pytest
 
+from tests.api.kafka.blocking_clients import in_thread
 from tests.clusters import RealCluster
 
 with warnings.catch_warnings():
@@ -27,11 +28,6 @@ RECORDS: list[tuple[bytes | None, bytes | None, list[tuple[str, bytes]]]] = [
     ("ключ".encode(), b"compressible" * 2000, [("ключ", "значение".encode())]),
     (b"random", os.urandom(200_000), []),
 ]
-
-
-async def in_thread(work, *arguments: Any) -> Any:
-    """A client that blocks."""
-    return await asyncio.wait_for(asyncio.to_thread(work, *arguments), 90)
 
 
 def shown(record) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes]]]:

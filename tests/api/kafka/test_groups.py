@@ -9,6 +9,7 @@ import pytest
 
 from api.kafka.settings import KafkaSettings
 from metadata.requests import DeleteTopicRequest
+from tests.api.kafka.group_requests import SUBSCRIBED_TO_T, commit, coordinator, joining, stable, syncing
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster, until
 from wire.errors import ErrorCode
@@ -17,7 +18,6 @@ from wire.messages.delete_groups import DeleteGroupsRequest
 from wire.messages.describe_groups import DescribeGroupsRequest
 from wire.messages.find_coordinator import SHARE, FindCoordinatorRequest
 from wire.messages.heartbeat import HeartbeatRequest
-from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from wire.messages.list_groups import ListGroupsRequest
 from wire.messages.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
@@ -28,10 +28,8 @@ from wire.messages.offset_fetch import (
     OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
 )
-from wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from wire.messages.sync_group import SyncGroupRequest
 from wire.schema import NO_UUID
-
-SUBSCRIBED_TO_T = b"\0\0\0\0\0\1\0\1t\xff\xff\xff\xff"
 
 
 @pytest.fixture
@@ -43,58 +41,6 @@ async def cluster(tmp_path: Path, settings: KafkaSettings) -> AsyncIterator[Real
 
 def versions(key: ApiKey) -> range:
     return API[key].versions
-
-
-async def coordinator(client: RawClient, group: str = "g") -> None:
-    """Until the group's partition was read."""
-    await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=[group]))
-    async with asyncio.timeout(30):
-        while (await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(group, None), 7)).error_code:  # noqa: ASYNC110 - another end
-            await asyncio.sleep(0.01)  # sleeps: the pause of a client that retries
-
-
-def joining(member_id: str = "", **more) -> JoinGroupRequest:
-    protocols = [JoinGroupRequestProtocol("range", SUBSCRIBED_TO_T)]
-    return JoinGroupRequest(
-        more.pop("group", "g"), 10_000, 10_000, member_id, more.pop("instance", None), "consumer", protocols
-    )
-
-
-async def stable(client: RawClient, version: int = 9) -> JoinGroupResponse:
-    """One member, which has everything."""
-    await coordinator(client)
-    joined = await client.ask(ApiKey.JOIN_GROUP, joining(), version)
-    if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED:
-        joined = await client.ask(ApiKey.JOIN_GROUP, joining(joined.member_id), version)
-    assert ErrorCode.NONE == joined.error_code
-    await client.ask(ApiKey.SYNC_GROUP, syncing(joined), 4)
-    return joined
-
-
-def syncing(joined: JoinGroupResponse, data: bytes = b"all") -> SyncGroupRequest:
-    return SyncGroupRequest(
-        "g", joined.generation_id, joined.member_id, None, "consumer", "range",
-        [SyncGroupRequestAssignment(joined.member_id, data)],
-    )  # fmt: skip
-
-
-async def commit(
-    client: RawClient,
-    offset: int,
-    *,
-    group="g",
-    topic="t",
-    version=9,
-    generation=-1,
-    member="",
-    topic_id=None,
-    retention_ms=-1,
-) -> ErrorCode:
-    partitions = [OffsetCommitRequestPartition(0, offset, 5, "note")]
-    topics = [OffsetCommitRequestTopic("" if topic_id else topic, topic_id or NO_UUID, partitions)]
-    request = OffsetCommitRequest(group, generation, member, None, retention_ms, topics)
-    answer = await client.ask(ApiKey.OFFSET_COMMIT, request, version)
-    return ErrorCode(answer.topics[0].partitions[0].error_code)
 
 
 @pytest.mark.parametrize("version", versions(ApiKey.FIND_COORDINATOR))

@@ -13,31 +13,16 @@ from api.kafka.flow import incoming
 from api.kafka.settings import KafkaSettings
 from broker.replication.replica import Replica
 from logstore.storage import PosixStorage
+from tests.api.kafka.large_records import filled, request_of
 from tests.api.kafka.messages import fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import RawClient
 from tests.api.slow_reader import WINDOW_BYTES, asking, read_slowly, send_and_leave
 from tests.clusters import until
-from wire.connection import ClientConnection
 from wire.errors import ErrorCode
-from wire.messages import API, ApiKey
+from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest
 
 MIB = 1 << 20
-
-
-def request_of(key: ApiKey, message) -> bytes:
-    _, buffers = ClientConnection("x").send(key, API[key].versions.stop - 1, message)
-    return b"".join(map(bytes, buffers))
-
-
-async def filled(cluster, *, batches: int = 1, bytes_each: int = 900_000):
-    topic = await cluster.create("t")
-    client = await RawClient.connect(cluster.nodes[0].listener.port)
-    for _ in range(batches):
-        answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(bytes_each)))
-        assert ErrorCode.NONE == produced(answer).error_code
-    client.close()
-    return topic
 
 
 async def test_answers_that_clients_have_read_do_not_count(cluster, listener, tls):

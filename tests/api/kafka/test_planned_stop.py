@@ -11,9 +11,9 @@ from api.kafka.flow import stalled_producers
 from broker import leadership_handover
 from broker.groups.host import OFFSETS_TOPIC
 from metadata.requests import ElectLeadersRequest, Heartbeat, PartitionName
+from tests.api.kafka.group_requests import joining, stable
 from tests.api.kafka.messages import batch, produce
 from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.test_groups import joining, stable
 from tests.api.kafka.transactions.steps import Steps
 from tests.clusters import RealCluster, RealNode, until
 from wire.answer_errors import error_codes

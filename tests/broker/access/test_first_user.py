@@ -8,6 +8,7 @@ from broker.access import first_user
 from broker.access.first_user import FIRST_USER, create_first_user, write_first_user
 from broker.errors import OutcomeUnknownError
 from metadata.access.scram import credentials_of
+from tests.broker.access.refusing_controller import Controller
 from wire.errors import ErrorCode, RefusedError
 
 CREDENTIALS = credentials_of("wonderland", salt=bytes(16))
@@ -16,19 +17,6 @@ CREDENTIALS = credentials_of("wonderland", salt=bytes(16))
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch):
     monkeypatch.setattr(first_user, "RETRY_S", 0)
-
-
-class Controller:
-    """Answers one request after the other with these errors, then accepts."""
-
-    def __init__(self, *errors):
-        self.errors = list(errors)
-        self.requests = []
-
-    async def __call__(self, request):
-        self.requests.append(request)
-        if self.errors:
-            raise self.errors.pop(0)
 
 
 async def test_the_user_is_created_as_soon_as_the_cluster_can(tmp_path):

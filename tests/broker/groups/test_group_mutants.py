@@ -7,7 +7,7 @@ import pytest
 from broker.coordination.effects import Now
 from broker.groups import coordinator
 from broker.groups.classic import fencing, group
-from tests.broker.groups.test_group_walks import walk
+from tests.broker.groups.group_walk import walk
 from wire.errors import ErrorCode
 
 SEEDS = 100

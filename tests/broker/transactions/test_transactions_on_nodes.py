@@ -5,7 +5,6 @@ from contextlib import closing
 
 import pytest
 
-from broker.errors import OutcomeUnknownError
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.replication.fetched import visible_batches
@@ -17,11 +16,11 @@ from broker.transactions.calls import (
     MarkedPartition,
     WriteMarkers,
 )
-from broker.transactions.host import RETRIABLE
 from broker.transactions.transaction import State, TransactionPartition
 from broker.transactions.verification import check_verified
 from metadata.requests import DeleteTopicRequest
 from tests.api.kafka.raw_client import RawClient
+from tests.broker.transactions.retries import retried
 from tests.clusters import RealCluster, until
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode, RefusedError
@@ -37,17 +36,6 @@ from wire.record_batch import build_batch
 
 SETTINGS = ["transaction.state.log.num.partitions=1", "offsets.topic.num.partitions=1"]
 T0 = TopicPartition("t", 0)
-
-
-async def retried(attempt):
-    async with asyncio.timeout(60):
-        while True:
-            try:
-                return await attempt()
-            except (RefusedError, OutcomeUnknownError) as error:
-                if error.code not in RETRIABLE:
-                    raise
-            await asyncio.sleep(0.005)  # sleeps: as a client does between retries
 
 
 class Writer:

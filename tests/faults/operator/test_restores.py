@@ -11,7 +11,7 @@ from tests.faults.harness import Cluster, Node, wait_until
 from tests.faults.operator import advice, backups, checker
 from tests.faults.operator.rounds import OperatorCampaign
 from tests.faults.operator.story import SETTINGS, Story
-from tests.faults.test_rolling_upgrade import unpack
+from tests.faults.upgrades import unpack
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(500)]
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from tests.faults.harness import Cluster
 from tests.faults.judgement import Judgement
+from tests.faults.replicated_topic import TOPIC, end, made_topic
 from tests.faults.replicated_workload import ReplicatedWorkload
 from tests.faults.tally import transaction_table
-from tests.faults.test_replication import TOPIC, end, made_topic
 from tests.faults.transactions.history import count_endings, save
 from tests.faults.transactions.judgement import judge_transactions, wait_until_healed
 from tests.faults.transactions.workload import TransactionWorkload

@@ -16,7 +16,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from cli.local.node_process import process_identity
-from tests.cli.test_secure_cluster import SecureCluster
+from tests.cli.real_cluster import SecureCluster
 from tests.faults.harness import OPERATION_S, wait_until
 
 PARTITIONS = range(3)

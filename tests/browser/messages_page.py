@@ -1,0 +1,37 @@
+"""Topics and records for the page of messages, and the rows in which it shows them."""
+
+import base64
+import json
+
+TOPICS = "/v3/clusters/-/topics"
+
+
+def text(content):
+    return {"type": "STRING", "data": content}
+
+
+def octets(content):
+    return {"type": "BINARY", "data": base64.b64encode(content).decode()}
+
+
+def create(cluster, topic, *, partitions=1, **configs):
+    settings = [{"name": name.replace("_", "."), "value": value} for name, value in configs.items()]
+    with cluster[1].client() as client:
+        body = {"topic_name": topic, "partitions_count": partitions, "configs": settings}
+        answer = client.request("POST", TOPICS, json.dumps(body).encode())
+    assert 201 == answer.status, answer.body
+
+
+def write(cluster, topic, *records):
+    entries = [{"id": str(index), **record} for index, record in enumerate(records)]
+    with cluster[1].client(timeout_s=30) as client:
+        answer = client.request("POST", f"{TOPICS}/{topic}/records:batch", json.dumps({"entries": entries}).encode())
+    assert [] == answer.json()["failures"]
+
+
+def address(cluster, topic="", query="", node=1):
+    return f"http://127.0.0.1:{cluster[node].port}/console" + (f"/messages?topic={topic}{query}" if topic else "")
+
+
+def rows(tab):
+    return tab.get_by_role("grid", name="Records").locator("tbody tr[aria-rowindex]")

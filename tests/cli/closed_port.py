@@ -1,0 +1,9 @@
+"""A port on which nothing listens."""
+
+import socket
+
+
+def closed_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])

@@ -1,0 +1,87 @@
+"""The sources of released commits, and the steps of an upgrade from them under load."""
+
+import shutil
+import subprocess
+import tarfile
+from concurrent.futures import ThreadPoolExecutor
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+from tests.faults.harness import Node, wait_until
+from tests.faults.replicated_topic import PARTITIONS, TOPIC
+from tests.faults.rolling_restarts import RollingRestarts, ask
+from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
+
+LAST_RELEASE = "12978a2"
+PROJECT = Path(__file__).resolve().parents[2]
+SNAPSHOT_ENTRIES = 100
+ENTRIES_KEPT = 1000
+"""The journal keeps so many entries below a snapshot."""
+RESTARTS_MAX = 10
+
+
+def unpack(commit: str, folder: Path) -> str:
+    """Put the sources of a commit there; returns the value of PYTHONPATH that runs them."""
+    made = subprocess.run(["git", "archive", commit], cwd=PROJECT, capture_output=True, check=False)
+    if made.returncode != 0:
+        pytest.skip(f"git does not have the commit {commit}")
+    with tarfile.open(fileobj=BytesIO(made.stdout)) as archive:
+        archive.extractall(folder, filter="data")
+    return str(folder / "scripts/bundle")
+
+
+@pytest.fixture(scope="module")
+def last_release(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The value of PYTHONPATH that runs it; it takes snapshots as often as the nodes of this release."""
+    folder = tmp_path_factory.mktemp("last-release")
+    path = unpack(LAST_RELEASE, folder)
+    config = folder / "kraft/quorum_config.py"
+    text = config.read_text()
+    assert "snapshot_entries: int = 5_000" in text
+    config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
+    return path
+
+
+class Upgrade(RollingRestarts):
+    def install(self, node: Node, release: str | None = None) -> None:
+        """Restart it with another release: this one, or the one at `release`."""
+        node.environment = {} if release is None else {"PYTHONPATH": release}
+        self.restart(node)
+
+    def lead_with(self, node: Node) -> None:
+        """Make it the quorum's leader and the leader of every partition."""
+        for _ in range(RESTARTS_MAX):
+            if (leader := self.cluster.quorum_leader()) is node:
+                break
+            self.restart(leader)
+        assert self.cluster.quorum_leader() is node
+        partitions = [{"topic_name": TOPIC, "partition_id": partition} for partition in range(PARTITIONS)]
+        body = {"election": "DESIGNATED", "leader_id": node.node_id, "partitions": partitions}
+        answer = ask(node, "POST", "/partitions:elect-leaders", body)
+        assert [] == answer["failures"], answer
+        self.workload.wait_for_more(200)
+
+    def send_snapshot(self, node: Node) -> None:
+        """Make the quorum's leader send a snapshot to `node`, which loses its metadata."""
+        leader = self.cluster.quorum_leader()
+        assert leader is not node
+        change_configs(leader, SNAPSHOT_ENTRIES + ENTRIES_KEPT + 100)
+        assert leader.quorum()["log_start_index"] > 1, "the first entries are in a snapshot only"
+        node.kill()
+        shutil.rmtree(node.directory / "metadata")
+        node.start(WITH_LEAVE)
+        self.settle()
+        wait_until(lambda: counts_in_quorum(leader, node), f"node {node.node_id} votes again")
+        assert node.quorum()["log_start_index"] > 1
+
+
+def change_configs(node: Node, count: int) -> None:
+    """So many entries in the metadata log."""
+
+    def change(number: int) -> None:
+        ask(node, "PUT", f"/topics/{TOPIC}/configs/retention.ms", {"value": str(10**12 + number)}, status=(200, 204))
+
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(change, range(count)))
