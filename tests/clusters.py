@@ -2,7 +2,7 @@
 
 import asyncio
 import uuid
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import MappingProxyType
@@ -32,15 +32,9 @@ from cli.local.ports import free_ports
 from metadata.answers import TopicCreated
 from metadata.image import Endpoint, Topic
 from metadata.requests import ConfigChange, CreateTopicRequest
+from tests.waiting import until
 
 LOOPBACK = "127.0.0.1"
-
-
-async def until(condition: Callable[[], object], *, timeout_s: float = 60.0) -> None:
-    """Wait for a state that no event announces."""
-    async with asyncio.timeout(timeout_s):
-        while not condition():  # noqa: ASYNC110 - see above
-            await asyncio.sleep(0.005)  # sleeps: see above
 
 
 class Directories:

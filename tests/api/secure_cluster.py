@@ -11,10 +11,8 @@ import signal
 import ssl
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -25,18 +23,12 @@ from cryptography.x509.oid import NameOID
 
 from cli.local.ports import free_ports
 from tests.clusters import Directories
+from tests.waiting import wait_until
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 READY_S = 60.0
 HEADER_TIMEOUT_MS = 1000
 TOPICS = "/v3/clusters/-/topics"
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    until = time.monotonic() + READY_S
-    while not condition():
-        assert time.monotonic() < until, f"after {READY_S} s still not: {what}"
-        time.sleep(0.02)  # sleeps: between two questions to another process
 
 
 # -- certificates ----------------------------------------------------------------------------------------------------

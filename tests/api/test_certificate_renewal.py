@@ -17,7 +17,7 @@ from kraft.quorum_config import PeerTls
 from kraft.tls.contexts import client_context, server_context
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
 from tests.api.handshakes import node_tls, refusal
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 KEYS = {
     "ECDSA": lambda: ec.generate_private_key(ec.SECP256R1()),

@@ -32,7 +32,8 @@ from kraft.peers.frames import (
     encode_frame,
 )
 from kraft.tls.renewed_context import RenewedContext
-from tests.api.secure_cluster import HEADER_TIMEOUT_MS, TOPICS, Authority, SecureCluster, SecureNode, wait_until
+from tests.api.secure_cluster import HEADER_TIMEOUT_MS, TOPICS, Authority, SecureCluster, SecureNode
+from tests.waiting import wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"
 

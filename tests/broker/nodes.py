@@ -11,7 +11,8 @@ from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.replication.replica import ACKS_ALL, Replica
 from metadata.image import Partition
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.errors import RefusedError
 from wire.record_batch import build_batch, iterate_batches
 

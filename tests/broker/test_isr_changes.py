@@ -10,6 +10,7 @@ from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.errors import OutcomeUnknownError
 from metadata.answers import AdminAnswer, PartitionRefusal, PartitionsChanged
 from metadata.requests import AdminRequest, AlterPartitionRequest, InSyncReplicasChange
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 TOPIC = UUID(int=1)
@@ -89,12 +90,6 @@ async def changes(
         task.cancel()
         with suppress(asyncio.CancelledError):
             await task
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0.001)
 
 
 async def test_all_pending_changes_go_in_one_request() -> None:

@@ -9,7 +9,8 @@ from metadata.answers import AdminAnswer, Done
 from metadata.broker_reports import CLIENTS_WAIT_MS
 from metadata.requests import AdminRequest
 from tests.broker.nodes import PATIENT, one, three_nodes, values
-from tests.clusters import create, until
+from tests.clusters import create
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 

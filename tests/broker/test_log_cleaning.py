@@ -8,7 +8,8 @@ import pytest
 
 from broker.replication.replica import ACKS_ALL
 from tests.broker.nodes import leader_on, ready
-from tests.clusters import RealCluster, create, until
+from tests.clusters import RealCluster, create
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, iterate_batches
 

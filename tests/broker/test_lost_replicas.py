@@ -18,7 +18,8 @@ from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, one, three_nodes, values
 from tests.broker.replication.brokers import flip_a_bit, values_of
-from tests.clusters import create, until
+from tests.clusters import create
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
 

@@ -21,7 +21,8 @@ from metadata.requests import (
     Heartbeat,
 )
 from tests.broker.nodes import leader_on, ready, send, values
-from tests.clusters import RealCluster, create, until
+from tests.clusters import RealCluster, create
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 

@@ -10,7 +10,8 @@ from logstore.set_aside import places
 from logstore.storage import PosixStorage
 from metadata.requests import ElectLeadersRequest
 from tests.broker.nodes import leader_on, ready, send, values
-from tests.clusters import RealCluster, create, until
+from tests.clusters import RealCluster, create
+from tests.waiting import until
 from wire.errors import RefusedError
 
 

@@ -21,7 +21,8 @@ from metadata.requests import (
 )
 from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, one, three_nodes, values
 from tests.broker.replication.brokers import values_of
-from tests.clusters import create, until
+from tests.clusters import create
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 

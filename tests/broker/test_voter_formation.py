@@ -21,7 +21,7 @@ from broker.formation.voter_formation import VoterFormation
 from broker.quorum_membership import quorum_config_of
 from cli.local.ports import free_ports
 from kraft.peers.transport import PeerTransport
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 CLUSTER_ID = "cluster-of-the-test"
 IN_TIME_S = 20

@@ -11,7 +11,8 @@ from cli.local.ports import free_ports
 from cli.shims import run_shim
 from cli.terminal.failure import Failure
 from metadata.access.scram import is_password
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 
 
 @pytest.fixture

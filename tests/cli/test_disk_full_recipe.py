@@ -14,7 +14,7 @@ import pytest
 
 from tests.cli.real_cluster import KRAFT, PROJECT, Cluster
 from tests.faults.ballast import MIB, occupy
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -13,7 +13,7 @@ import confluent_kafka
 import pytest
 
 from tests.cli.real_cluster import SecureCluster
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 TOPICS = "/v3/clusters/-/topics"
 SEND = 'print(producer.send("clients", b"kafka-python").get(30).offset)'

@@ -17,7 +17,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from broker.coordination.host import key_hash
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 PATIENCE_S = 60
 OFFSETS, TRANSACTIONS = "__consumer_offsets", "__transaction_state"

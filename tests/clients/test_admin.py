@@ -8,7 +8,7 @@ from tests.clients.calls import produce
 from tests.clients.conversation import ClientError
 from tests.clients.members import PATIENCE_S, Member, new_group
 from tests.clients.records import numbered
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

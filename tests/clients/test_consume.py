@@ -4,7 +4,7 @@ import pytest
 
 from tests.clients.calls import produce, read
 from tests.clients.records import now_ms, numbered, record, values
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

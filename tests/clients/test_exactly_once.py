@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 
 from cli.local.ports import free_ports
 from tests.clients.application import CONNECT, FILE_STREAM, Application, connect_settings, put_connector
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 PATIENCE_S = 180

@@ -6,7 +6,7 @@ from broker.coordination.host import key_hash
 from tests.clients.calls import produce, read
 from tests.clients.members import PATIENCE_S, Member, fill, new_group
 from tests.clients.records import numbered, values
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 RECORDS = 30_000

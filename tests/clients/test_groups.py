@@ -3,7 +3,7 @@
 import pytest
 
 from tests.clients.members import PARTITIONS, PATIENCE_S, Member, fill, new_group
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -5,7 +5,7 @@ import pytest
 from tests.clients.calls import READS_NO_EMPTY, produce, read
 from tests.clients.features import ACKS, CODECS
 from tests.clients.records import contents, large, numbered, odd, values
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

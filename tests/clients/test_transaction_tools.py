@@ -10,7 +10,8 @@ from broker.replication.replica import ACKS_ALL
 from tests.api.http.open_transactions import Transactions
 from tests.broker.nodes import PATIENT
 from tests.clients.installation import MissingError, environment_of, java_tools
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.record_batch import build_batch
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]

@@ -14,7 +14,7 @@ from tests.clients.conversation import CALL_S, ClientError
 from tests.clients.members import Member, new_group
 from tests.clients.observer import OFFSETS, PATIENCE_S, TRANSACTIONS
 from tests.clients.records import numbered, values
-from tests.faults.harness import wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 NO_TIMEOUT_MS = 600_000

@@ -32,7 +32,7 @@ from tests.faults.battlefield import Battlefield, calls_can_fail
 from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.fault_kinds import KINDS, NOTHING, Strike
-from tests.faults.harness import HEALED_S, Deadline, wait_until
+from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import save
 from tests.faults.judgement import Judgement, judge
 from tests.faults.namespaces import NoNamespacesError
@@ -45,6 +45,7 @@ from tests.faults.transactions import history as transaction_history
 from tests.faults.transactions.history import Ending, count_endings
 from tests.faults.transactions.judgement import judge_transactions, wait_until_healed
 from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS, TransactionWorkload
+from tests.waiting import wait_until
 
 PARTITIONS = 6
 CYCLES_A_ROUND = 6

@@ -24,10 +24,11 @@ from tests.faults import power_cut
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
-from tests.faults.harness import HEALED_S, Deadline, Node, wait_until
+from tests.faults.harness import HEALED_S, Deadline, Node
 from tests.faults.history import Operation
 from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.faults.transactions.workload import TransactionWorkload
+from tests.waiting import wait_until
 
 CLOCK_JUMPS_MS = (-30 * 86_400_000, -3_600_000, -5_000, 5_000, 3_600_000, 30 * 86_400_000)
 SLOW_SYNCS_S = (0.05, 2.0)

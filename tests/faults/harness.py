@@ -20,6 +20,7 @@ from typing import Any
 
 from cli.local import node_process
 from tests.faults.client import Client, DoubtfulError, NotSentError
+from tests.waiting import wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"
 LOOPBACK = "127.0.0.1"
@@ -29,15 +30,6 @@ HEALED_S = 30.0
 OPERATION_S = 60.0
 POLL_S = 0.02
 LOG_TAIL_LINES = 25
-
-
-def wait_until(condition: Callable[[], object], what: str, *, timeout_s: float = READY_S) -> None:
-    """Poll `condition` until it holds; fail with `what`, a sentence that says what should have happened."""
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline_s:
-            raise AssertionError(f"after {timeout_s:.1f} s still not: {what}")
-        time.sleep(POLL_S)  # sleeps: another process's state, which nothing announces
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,10 +19,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from tests.faults import packet_rules
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.network import Direction, put_settings, setting
 from tests.faults.own_namespace import bring_loopback_up, connected
 from tests.faults.packet_rules import PEERS, Weather
+from tests.waiting import wait_until
 
 TOOLS = {"unshare": "util-linux", "nsenter": "util-linux", "ip": "iproute2", "tc": "iproute2", "ss": "iproute2",
          "nft": "nftables"}  # fmt: skip

@@ -4,9 +4,10 @@ import json
 import signal
 from collections.abc import Iterable
 
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.replicated_workload import ReplicatedWorkload
+from tests.waiting import wait_until
 
 
 class RollingRestarts:

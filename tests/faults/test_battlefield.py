@@ -13,9 +13,10 @@ import pytest
 from tests.faults.battlefield import Battlefield, battlefield, calls_can_fail
 from tests.faults.checker import check
 from tests.faults.fault_kinds import KINDS, Strike, needs_compiler
-from tests.faults.harness import HEALED_S, Deadline, wait_until
+from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import Operation, Outcome
 from tests.faults.replica_logs import settled_replicas
+from tests.waiting import wait_until
 
 TOPIC = "payments"
 PARTITIONS = 2

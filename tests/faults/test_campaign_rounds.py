@@ -14,10 +14,11 @@ from tests.faults import campaign as campaigning
 from tests.faults import judgement as judging
 from tests.faults.campaign import Campaign
 from tests.faults.fault_kinds import KINDS, Strike
-from tests.faults.harness import Deadline, wait_until
+from tests.faults.harness import Deadline
 from tests.faults.history import Operation, Outcome, Poll, Send
 from tests.faults.judgement import Judgement
 from tests.faults.tally import Cycle, Tally
+from tests.waiting import wait_until
 
 
 class Field:

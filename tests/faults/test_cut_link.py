@@ -8,8 +8,9 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.namespaces import Namespaces, has_own_network
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not has_own_network(), reason="no network namespace of its own: see test_namespaces.py")
 

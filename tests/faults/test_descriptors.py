@@ -10,8 +10,9 @@ import pytest
 
 from tests.faults.checker import check
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.history import Operation, Outcome
+from tests.waiting import wait_until
 
 SPARE_DESCRIPTORS = 12
 CONNECTIONS = 40

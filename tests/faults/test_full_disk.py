@@ -13,8 +13,9 @@ from tests.faults.ballast import MIB, occupy
 from tests.faults.checker import check
 from tests.faults.client import Answer, Client
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, wait_until
+from tests.faults.harness import Cluster
 from tests.faults.history import Final, Operation, Outcome
+from tests.waiting import wait_until
 
 DISK_BYTES = 24 * MIB
 RESERVED_BYTES = 4 * MIB

@@ -6,7 +6,8 @@ import confluent_kafka
 
 from broker.coordination.host import key_hash
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, wait_until
+from tests.faults.harness import Cluster
+from tests.waiting import wait_until
 
 GROUP = "readers"
 OFFSETS_PARTITIONS = 4

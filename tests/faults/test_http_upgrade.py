@@ -5,9 +5,10 @@ import json
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.rolling_restarts import ask
 from tests.faults.upgrades import last_release
+from tests.waiting import wait_until
 
 TOPIC = "t"
 PARTITIONS = 3

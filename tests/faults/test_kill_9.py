@@ -9,9 +9,10 @@ import pytest
 
 from tests.faults.checker import check, check_topics
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, wait_until
+from tests.faults.harness import Cluster
 from tests.faults.history import Creation, counts
 from tests.faults.workload import Workload
+from tests.waiting import wait_until
 
 PARTITIONS = 4
 LONG_S = float(os.environ.get("KRAFT_FAULT_SECONDS", "30"))

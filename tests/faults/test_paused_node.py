@@ -12,8 +12,9 @@ import pytest
 from tests.faults.checker import check, check_topics
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.history import Creation, Final, Operation, Outcome
+from tests.waiting import wait_until
 
 TIMEOUT_MS = 1500
 SLACK_S = 10.0

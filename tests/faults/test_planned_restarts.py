@@ -15,7 +15,8 @@ import confluent_kafka
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, wait_until
+from tests.faults.harness import Cluster
+from tests.waiting import wait_until
 
 RESTARTS = int(os.environ.get("KRAFT_TEST_RESTARTS", "3"))
 PARTITIONS = 3

@@ -11,9 +11,10 @@ import pytest
 from tests.faults.battlefield import SESSION_TIMEOUT_MS, battlefield
 from tests.faults.conftest import Form
 from tests.faults.fault_kinds import KINDS, Strike, draw_victim
-from tests.faults.harness import Cluster, wait_until
+from tests.faults.harness import Cluster
 from tests.faults.replicated_topic import PARTITIONS, TOPIC, end, made_topic
 from tests.faults.replicated_workload import ReplicatedWorkload
+from tests.waiting import wait_until
 
 STRIKE_S_MAX = 10.0
 LONG_S = float(os.environ.get("KRAFT_FAULT_SECONDS", "30"))

@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import Node, wait_until
+from tests.faults.harness import Node
 from tests.faults.replicated_topic import TOPIC, end, made_topic
 from tests.faults.rolling_restarts import ask
 from tests.faults.upgrades import (
     SNAPSHOT_ENTRIES,
     Upgrade,
 )
+from tests.waiting import wait_until
 
 
 def refusal_of_upgrade(node: Node) -> str:

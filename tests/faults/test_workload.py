@@ -6,9 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.faults.client import Client
-from tests.faults.harness import Deadline, wait_until
+from tests.faults.harness import Deadline
 from tests.faults.history import Final, Outcome, Send
 from tests.faults.workload import Workload
+from tests.waiting import wait_until
 
 
 def workload(partitions: int = 1) -> Workload:

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness import Node, wait_until
+from tests.faults.harness import Node
 from tests.faults.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.rolling_restarts import RollingRestarts, ask
 from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
+from tests.waiting import wait_until
 
 LAST_RELEASE = "12978a2"
 PROJECT = Path(__file__).resolve().parents[2]

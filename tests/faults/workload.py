@@ -12,8 +12,9 @@ from dataclasses import replace
 
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.client_threads import ClientThreads
-from tests.faults.harness import READY_S, Deadline, Node, wait_until
+from tests.faults.harness import READY_S, Deadline, Node
 from tests.faults.history import Final, Operation, Outcome, Send
+from tests.waiting import wait_until
 
 PAUSE_S = 0.02
 

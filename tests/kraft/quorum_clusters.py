@@ -9,7 +9,8 @@ from typing import Any
 from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.observer import Observer
 from kraft.quorum import MetadataQuorum, RaftQuorum
-from tests.kraft.quorum_harness import RecordingMachine, quorum_configs, until
+from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
+from tests.waiting import until
 
 PATIENT = {"heartbeat_interval_s": 0.05, "election_timeout_min_s": 0.6, "election_timeout_max_s": 1.2}
 

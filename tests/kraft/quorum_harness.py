@@ -63,13 +63,5 @@ class RecordingMachine:
         self.restores += 1
 
 
-async def until(condition: Callable[[], object], *, within_s: float = 30.0, what: str = "") -> None:
-    """Wait for a condition; raises AssertionError with its name after the timeout."""
-    deadline = asyncio.get_running_loop().time() + within_s
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, f"not within {within_s} s: {what or condition}"
-        await asyncio.sleep(0.005)
-
-
 async def stop_all(members: Iterable[object]) -> None:
     await asyncio.gather(*(member.stop() for member in members))

@@ -12,7 +12,7 @@ from kraft.log_fetch import MAX_ANSWER_BYTES, FetchLog, FetchSnapshot, decode_an
 from kraft.log_server import LogServer
 from kraft.peers.frames import Outcome
 from tests.kraft.quorum_clusters import ThreadCluster
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 
 @pytest.fixture

@@ -15,7 +15,8 @@ from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import PeerTls
 from kraft.voters import Voter
 from tests.kraft.peer_authority import Authority
-from tests.kraft.quorum_harness import quorum_configs, until
+from tests.kraft.quorum_harness import quorum_configs
+from tests.waiting import until
 
 
 @pytest.fixture

@@ -21,7 +21,8 @@ from kraft.peers import transport as peer_transport
 from kraft.peers.frames import Channel, FrameKind, Hello, Outcome, encode_frame
 from kraft.peers.transport import PeerTransport
 from kraft.voters import Voter
-from tests.kraft.quorum_harness import CLUSTER_ID, directory_id, quorum_configs, until
+from tests.kraft.quorum_harness import CLUSTER_ID, directory_id, quorum_configs
+from tests.waiting import until
 from wire.errors import RefusedError
 
 VOTE = {"type": "request_vote", "term": 7, "directory": bytes(16), "last_log_index": 5, "last_log_term": 6}
@@ -427,7 +428,8 @@ def test_running_out_of_descriptors_costs_a_delay_and_never_the_listener(tmp_pat
         import asyncio, os, resource, socket, sys
         sys.path.insert(0, ".")
         from pathlib import Path
-        from tests.kraft.quorum_harness import quorum_configs, until
+        from tests.kraft.quorum_harness import quorum_configs
+        from tests.waiting import until
         from kraft.peers.transport import PeerTransport
 
         async def main():

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cli.local.ports import free_ports
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 
 class Child:
@@ -94,12 +94,12 @@ class Voters:
 
     async def leader(self) -> int:
         """The one that leads in the highest term."""
-        await until(lambda: any(child.leads for child in self.children.values()), within_s=30, what="a leader")
+        await until(lambda: any(child.leads for child in self.children.values()), timeout_s=30, what="a leader")
         return max(self.children, key=lambda node_id: (self.children[node_id].leads, self.children[node_id].term))
 
     async def acknowledge_more(self, count: int) -> None:
         target = len(self.acked) + count
-        await until(lambda: len(self.acked) >= target, within_s=40, what=f"{count} more acknowledged")
+        await until(lambda: len(self.acked) >= target, timeout_s=40, what=f"{count} more acknowledged")
 
     async def check(self) -> dict:
         """All voters up and quiet: acknowledged commands are everywhere, nothing twice, one order."""
@@ -212,7 +212,7 @@ async def test_a_full_disk_stops_its_voter_and_loses_nothing(voters, small_disk)
     filler = small_disk / "filler"
     fill(filler)
     full = voters.children[1]
-    await until(lambda: full.failure is not None, within_s=30, what="the voter with the full disk stops")
+    await until(lambda: full.failure is not None, timeout_s=30, what="the voter with the full disk stops")
     assert errno.ENOSPC == full.failure["errno"]
     await full.process.wait()
     await voters.kill(1)

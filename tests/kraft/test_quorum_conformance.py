@@ -9,7 +9,7 @@ import pytest
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.quorum import RoleChange  # noqa: TC001  # a value here, an annotation there
 from tests.kraft.quorum_clusters import ThreadCluster
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 from wire.errors import RefusedError
 
 VOTERS = [1, 3, 5]

@@ -17,7 +17,8 @@ from kraft.errors import OutcomeUnknown
 from kraft.loop_call_queue import LoopCallQueue
 from kraft.quorum import RaftQuorum
 from tests.kraft.quorum_clusters import PATIENT, ThreadCluster
-from tests.kraft.quorum_harness import RecordingMachine, quorum_configs, until
+from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -237,7 +238,8 @@ def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
         sys.path.insert(0, ".")
         from pathlib import Path
         from kraft.quorum import RaftQuorum
-        from tests.kraft.quorum_harness import RecordingMachine, quorum_configs, until
+        from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
+        from tests.waiting import until
 
         async def main():
             member = RaftQuorum(quorum_configs(Path(sys.argv[1]), voters=1)[1], RecordingMachine())

@@ -7,7 +7,7 @@ import pytest
 
 from kraft.unsent_bytes import unacknowledged_bytes, unsent_bytes
 from tests.kraft.peer_authority import Authority
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 SIZE_BYTES = 8 << 20
 

@@ -5,11 +5,12 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 from kraft_bundle.testing import cluster
+
+from tests.waiting import wait_until
 
 pytest_plugins = ["pytester"]
 
@@ -58,13 +59,6 @@ def is_running(pid):
         return False
 
 
-def until(condition, timeout_s=20):
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not happen in time"
-        time.sleep(0.01)  # sleeps: the end of a process of others has no event
-
-
 @pytest.mark.long
 def test_another_project_tests_with_every_client(project):
     shutil.copy(APPLICATION, project / "test_application.py")
@@ -101,14 +95,14 @@ def test_nothing_is_left_when_pytest_is_killed(project):
     )
     running = start_pytest(project)
     try:
-        until((project / "started").exists)
+        wait_until((project / "started").exists)
         (data,) = (project / "tmp").glob("kraft-*")
         processes = processes_of(project)
         assert 2 == len(processes), "a node, and the process that holds it"
     finally:
         running.send_signal(signal.SIGKILL)
         running.communicate()
-    until(lambda: not any(map(is_running, processes)) and not data.exists())
+    wait_until(lambda: not any(map(is_running, processes)) and not data.exists())
 
 
 @pytest.mark.long
@@ -125,7 +119,7 @@ def test_a_fork_of_a_killed_pytest_does_not_keep_the_cluster(project):
     with start_pytest(project) as running:
         assert -signal.SIGKILL == running.wait(60)
         try:
-            until(lambda: is_nothing_left(project))
+            wait_until(lambda: is_nothing_left(project))
         finally:
             os.kill(int((project / "fork").read_text()), signal.SIGKILL)
 
@@ -137,7 +131,7 @@ def test_nothing_is_left_of_a_paused_node_whose_holder_is_killed(project, monkey
         with cluster() as kraft:
             kraft.pause(1)
             kraft._process.kill()
-        until(lambda: is_nothing_left(project))
+        wait_until(lambda: is_nothing_left(project))
     finally:
         for pid in processes_of(project):
             os.kill(int(pid), signal.SIGKILL)

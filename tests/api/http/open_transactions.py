@@ -6,7 +6,7 @@ from broker.transactions import directory, hanging, orphans
 from broker.transactions.calls import AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import TransactionPartition
 from tests.broker.transactions.retries import retried
-from tests.clusters import until
+from tests.waiting import until
 from wire.record_batch import build_batch
 
 UNKNOWN_PRODUCER = Producer(4242, 3)

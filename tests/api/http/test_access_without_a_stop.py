@@ -14,7 +14,7 @@ from metadata.requests import AlterUserRequest, SetAccessControlRequest, SetMeta
 from tests.api.http.logins import basic
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
-from tests.clusters import until
+from tests.waiting import until
 
 
 @pytest.fixture

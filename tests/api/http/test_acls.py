@@ -13,7 +13,8 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 
 C = "/v3/clusters/-"
 ALICE = Identity("User:alice", "10.0.0.1")

@@ -15,7 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.transactions.calls import AbortTransaction
 from tests.api.http.real_groups import C
 from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -14,7 +14,7 @@ from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
-from tests.clusters import until
+from tests.waiting import until
 
 
 def is_aborting():

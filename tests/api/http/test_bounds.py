@@ -10,7 +10,7 @@ import pytest
 
 from tests.api.http.conftest import quick
 from tests.api.http.raw_connection import RawConnection
-from tests.clusters import until
+from tests.waiting import until
 
 TOPICS = "/v3/clusters/-/topics"
 RECORDS = f"{TOPICS}/t/records"

@@ -11,7 +11,7 @@ from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.routing import coordinating
 from tests.api.http.instance_client import Client, instance_of
 from tests.api.http.real_groups import C, group_cluster
-from tests.clusters import until
+from tests.waiting import until
 
 JSON_V2 = {"Accept": "application/vnd.kafka.json.v2+json"}
 

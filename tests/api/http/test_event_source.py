@@ -8,7 +8,7 @@ from tests.api.http.conftest import quick
 from tests.api.http.event_streams import NDJSON, SSE, TOPIC, Events
 from tests.api.http.quota_requests import limit, write
 from tests.api.http.raw_connection import RawConnection
-from tests.clusters import until
+from tests.waiting import until
 
 STREAM = f"{TOPIC}/records:stream"
 

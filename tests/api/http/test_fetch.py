@@ -10,7 +10,7 @@ import pytest
 
 from tests.api.http.conftest import quick
 from tests.api.http.sent_batches import BATCHES, PATH, send
-from tests.clusters import until
+from tests.waiting import until
 from wire.record_batch import build_batch, iterate_batches
 
 

@@ -9,7 +9,7 @@ import pytest
 from api.http.settings import HttpSettings
 from broker.errors import OutcomeUnknownError
 from tests.api.http.conftest import Api, quick, waits_for_leaders
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, iterate_batches
 

@@ -12,7 +12,7 @@ from broker.groups.offsets import CommittedOffset, TopicPartition
 from metadata.requests import CreateTopicRequest
 from tests.api.http.instance_client import Client, instance_of
 from tests.api.http.real_groups import C, group_cluster
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 

@@ -6,7 +6,7 @@ import pytest
 
 from api.http.protocol.json_guard import explain
 from tests.api.http.raw_connection import RawConnection
-from tests.clusters import until
+from tests.waiting import until
 
 TOPICS = "/v3/clusters/-/topics"
 RECORDS = f"{TOPICS}/t/records"

@@ -13,8 +13,8 @@ from api.http.reads.isolation import forwarded_isolation
 from api.http.topics.partition_states import PartitionState
 from tests.api.http.real_groups import C
 from tests.api.http.transactional import entry, transaction_cluster
-from tests.clusters import until
 from tests.faults.harness import KRAFT
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -15,7 +15,7 @@ from api.http.listener import HttpListener
 from tests.api.http.conftest import quick
 from tests.api.http.fake_node import FakeNode
 from tests.api.http.raw_connection import RawConnection
-from tests.clusters import until
+from tests.waiting import until
 
 
 async def test_a_port_in_use_is_the_systems_error(cluster):

@@ -19,7 +19,7 @@ from tests.api.http.raw_connection import RawConnection
 from tests.api.http.record_documents import document
 from tests.api.kafka.rights import allow
 from tests.broker.access.token_issuer import NOW_S, RSA, Clock, Issuer, key_set, signed
-from tests.clusters import until
+from tests.waiting import until
 
 SOON_S = 0.5
 """Kafka stops a reader within this time."""

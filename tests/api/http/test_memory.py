@@ -9,7 +9,7 @@ from api.http.listener import HttpListener
 from api.http.protocol import sending
 from tests.api.http.conftest import quick
 from tests.api.slow_reader import asking, client_tls, read_slowly, send_and_leave, server_tls
-from tests.clusters import until
+from tests.waiting import until
 
 RECORDS = "/v3/clusters/-/topics/t/partitions/0/records"
 OCTETS = {"Content-Type": "application/octet-stream"}

@@ -16,7 +16,7 @@ from api.http.metrics.exposition import gauge, labels_of
 from broker.replication import replica_role
 from tests.api.http.real_groups import group_cluster
 from tests.api.http.scrapes import Scraped
-from tests.clusters import until
+from tests.waiting import until
 
 SIZE = 3
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "monitoring"

@@ -9,7 +9,7 @@ from api.http.routing.forwarding import FORWARDED
 from api.http.streams import stream
 from tests.api.http.quota_requests import QUOTAS, limit, write
 from tests.api.http.raw_connection import RawConnection
-from tests.clusters import until
+from tests.waiting import until
 
 READS = "/v3/clusters/-/topics/t/partitions/0/records"
 KIB = 1024

@@ -8,7 +8,8 @@ import pytest
 from api.http.settings import HttpSettings
 from logstore.log.log_sync import LogSync
 from tests.api.http.conftest import Api
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 
 SIZE = 3
 

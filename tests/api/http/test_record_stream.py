@@ -10,7 +10,7 @@ from api.http.writes.document_stream import DocumentStream
 from tests.api.http.conftest import quick
 from tests.api.http.raw_connection import RawConnection
 from tests.api.http.record_documents import document
-from tests.clusters import until
+from tests.waiting import until
 
 RECORDS = "/v3/clusters/-/topics/t/records"
 JSON = {"Content-Type": "application/json"}

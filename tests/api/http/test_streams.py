@@ -17,7 +17,7 @@ from api.http.streams.record_filter import RecordFilter
 from metadata.requests import CreatePartitionsRequest
 from tests.api.http.conftest import waits_for_leaders
 from tests.api.http.event_streams import NDJSON, SSE, TOPIC, Events
-from tests.clusters import until
+from tests.waiting import until
 from wire.record_batch import Compression, build_batch
 
 

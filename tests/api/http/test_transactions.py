@@ -17,7 +17,7 @@ from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, han
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.scrapes import Scraped
 from tests.broker.nodes import PATIENT
-from tests.clusters import until
+from tests.waiting import until
 
 SETTINGS = [*PATIENT, "broker.heartbeat.interval.ms=100"]
 ODD = ["a/b", "50%2F", "{x}?y#z", "..", "x:abort", "a b+c&d", "\x1b[31mré\nd"]

@@ -17,7 +17,7 @@ from metadata.access.acls import (
 )
 from metadata.requests import AlterAclsRequest
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import RefusedError
 
 CLOSED = ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:root")

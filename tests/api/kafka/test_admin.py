@@ -6,7 +6,7 @@ import pytest
 
 from tests.api.kafka.messages import produce, produced
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey, alter_configs, incremental_alter_configs
 from wire.messages.config_resources import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC

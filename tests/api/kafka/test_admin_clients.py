@@ -23,7 +23,8 @@ from confluent_kafka.admin import (
 from tests.api.kafka.blocking_clients import in_thread
 from tests.api.kafka.messages import produce
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.messages import ApiKey
 
 with warnings.catch_warnings():

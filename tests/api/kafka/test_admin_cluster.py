@@ -4,7 +4,7 @@ import pytest
 
 from tests.api.kafka.messages import produce, produced
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.alter_partition_reassignments import (

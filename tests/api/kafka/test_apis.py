@@ -9,7 +9,7 @@ from broker.node import Node
 from kraft.threaded_quorum import ThreadedQuorum
 from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.describe_cluster import DescribeClusterRequest

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.alter_replica_log_dirs import (

@@ -9,7 +9,8 @@ import pytest
 from api.kafka.settings import KafkaSettings
 from tests.api.kafka.messages import batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest

@@ -7,7 +7,8 @@ import pytest
 from metadata.requests import DeleteTopicRequest
 from tests.api.kafka.messages import fetch, fetched, produce, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, RealNode, until
+from tests.clusters import RealCluster, RealNode
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchRequest

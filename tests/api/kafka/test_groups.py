@@ -11,7 +11,8 @@ from api.kafka.settings import KafkaSettings
 from metadata.requests import DeleteTopicRequest
 from tests.api.kafka.group_requests import SUBSCRIBED_TO_T, commit, coordinator, joining, stable, syncing
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.delete_groups import DeleteGroupsRequest

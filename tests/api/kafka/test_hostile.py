@@ -8,7 +8,7 @@ import pytest
 
 from tests.api.kafka.messages import batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey

@@ -17,7 +17,7 @@ from tests.api.kafka.large_records import filled, request_of
 from tests.api.kafka.messages import fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import RawClient
 from tests.api.slow_reader import WINDOW_BYTES, asking, read_slowly, send_and_leave
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest

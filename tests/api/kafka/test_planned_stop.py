@@ -15,7 +15,8 @@ from tests.api.kafka.group_requests import joining, stable
 from tests.api.kafka.messages import batch, produce
 from tests.api.kafka.raw_client import RawClient
 from tests.api.kafka.transactions.steps import Steps
-from tests.clusters import RealCluster, RealNode, until
+from tests.clusters import RealCluster, RealNode
+from tests.waiting import until
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

@@ -10,7 +10,7 @@ from metadata.access.client_quotas import QuotaEntity, QuotaKey
 from metadata.image import Endpoint
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.alter_client_quotas import (

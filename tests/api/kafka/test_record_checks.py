@@ -10,7 +10,7 @@ from api.batch_checks import FIRST_BATCHES
 from api.kafka.flow.record_checks import RecordChecks
 from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header, rebuild_batch

@@ -24,7 +24,7 @@ from metadata.requests import SetAccessControlRequest
 from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import RawClient
 from tests.api.kafka.rights import allow, connect_as, set_acls
-from tests.clusters import until
+from tests.waiting import until
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

@@ -3,7 +3,8 @@
 import time
 
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData

@@ -18,7 +18,7 @@ from broker.access.token_keys import KEY_SET_BYTES_MAX, parse_key_set, read_key_
 from broker.access.token_settings import TokenSettings
 from broker.access.tokens import TokenError, Tokens, UndecidedTokenError
 from tests.broker.access.token_issuer import CLAIMS, NOW_S, RSA, Clock, Issuer, key_set, signed
-from tests.kraft.quorum_harness import until
+from tests.waiting import until
 
 EC = ec.generate_private_key(ec.SECP256R1())
 

@@ -5,7 +5,7 @@ The test chooses the leaders.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -31,12 +31,6 @@ from wire.record_batch import build_batch, iterate_batches
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 TOPIC_ID = uuid4()
 SYNC_THREADS = 4
-
-
-async def until(condition: Callable[[], object], *, timeout_s: float = 20.0) -> None:
-    async with asyncio.timeout(timeout_s):
-        while not condition():  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0.002)
 
 
 def batch(*values: bytes) -> bytearray:

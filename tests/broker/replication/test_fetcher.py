@@ -25,9 +25,9 @@ from tests.broker.replication.brokers import (
     brokers,
     flip_a_bit,
     state_of,
-    until,
     values_of,
 )
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchRequest, FetchResponse

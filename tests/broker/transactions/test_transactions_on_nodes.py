@@ -21,7 +21,8 @@ from broker.transactions.verification import check_verified
 from metadata.requests import DeleteTopicRequest
 from tests.api.kafka.raw_client import RawClient
 from tests.broker.transactions.retries import retried
-from tests.clusters import RealCluster, until
+from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker

@@ -12,9 +12,10 @@ from pathlib import Path
 
 from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
-from tests.faults.harness import KRAFT, Cluster, Node, wait_until
+from tests.faults.harness import KRAFT, Cluster, Node
 from tests.faults.record_batches import decode
 from tests.faults.replica_logs import whole_batches
+from tests.waiting import wait_until
 
 Disks = Mapping[int, set[str]]
 """The records on the disk of each node."""

@@ -11,7 +11,8 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.faults.harness import KRAFT, wait_until
+from tests.faults.harness import KRAFT
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

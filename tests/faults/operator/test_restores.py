@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from cli.local.ports import free_ports
-from tests.faults.harness import Cluster, Node, wait_until
+from tests.faults.harness import Cluster, Node
 from tests.faults.operator import advice, backups, checker
 from tests.faults.operator.rounds import OperatorCampaign
 from tests.faults.operator.story import SETTINGS, Story
 from tests.faults.upgrades import unpack
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(500)]
 

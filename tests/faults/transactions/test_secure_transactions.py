@@ -17,7 +17,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 from cli.local.node_process import process_identity
 from tests.cli.real_cluster import SecureCluster
-from tests.faults.harness import OPERATION_S, wait_until
+from tests.faults.harness import OPERATION_S
+from tests.waiting import wait_until
 
 PARTITIONS = range(3)
 AS_APP = ("--user", "app", "--password-file", "password")

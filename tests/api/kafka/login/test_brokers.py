@@ -14,7 +14,8 @@ from metadata.requests import SetAccessControlRequest, SetMetadataVersionRequest
 from tests.api.kafka.login.logins import create_user, handshake
 from tests.api.kafka.messages import fetch, produce, produced
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import LOOPBACK, RealCluster, until
+from tests.clusters import LOOPBACK, RealCluster
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.describe_cluster import DescribeClusterRequest

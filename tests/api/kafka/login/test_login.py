@@ -10,7 +10,7 @@ from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from tests.api.kafka.login.logins import authenticate, create_user, handshake, log_in
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
-from tests.clusters import until
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
