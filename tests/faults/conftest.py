@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.harness import Cluster
+from tests.faults.upgrades import LAST_RELEASE, SNAPSHOT_ENTRIES, unpack
 
 Form = Callable[..., Cluster]
 CLUSTERS = pytest.StashKey[list[Cluster]]()
@@ -26,6 +27,18 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
     yield make
     for cluster in clusters:
         cluster.close()
+
+
+@pytest.fixture(scope="module")
+def last_release(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The value of PYTHONPATH that runs it; it takes snapshots as often as the nodes of this release."""
+    folder = tmp_path_factory.mktemp("last-release")
+    path = unpack(LAST_RELEASE, folder)
+    config = folder / "kraft/quorum_config.py"
+    text = config.read_text()
+    assert "snapshot_entries: int = 5_000" in text
+    config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
+    return path
 
 
 @pytest.hookimpl(wrapper=True)

@@ -7,12 +7,10 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness import Cluster, Node
 from tests.faults.rolling_restarts import ask
-from tests.faults.upgrades import last_release
 from tests.waiting import wait_until
 
 TOPIC = "t"
 PARTITIONS = 3
-_ = last_release  # a fixture
 
 
 def serves(node: Node, method: str, path: str, body: object = None) -> bool:

@@ -12,10 +12,7 @@ from tests.faults.conftest import Form
 from tests.faults.harness import Node
 from tests.faults.replicated_topic import TOPIC, end, made_topic
 from tests.faults.rolling_restarts import ask
-from tests.faults.upgrades import (
-    SNAPSHOT_ENTRIES,
-    Upgrade,
-)
+from tests.faults.upgrades import SNAPSHOT_ENTRIES, Upgrade
 from tests.waiting import wait_until
 
 

@@ -33,18 +33,6 @@ def unpack(commit: str, folder: Path) -> str:
     return str(folder / "scripts/bundle")
 
 
-@pytest.fixture(scope="module")
-def last_release(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The value of PYTHONPATH that runs it; it takes snapshots as often as the nodes of this release."""
-    folder = tmp_path_factory.mktemp("last-release")
-    path = unpack(LAST_RELEASE, folder)
-    config = folder / "kraft/quorum_config.py"
-    text = config.read_text()
-    assert "snapshot_entries: int = 5_000" in text
-    config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
-    return path
-
-
 class Upgrade(RollingRestarts):
     def install(self, node: Node, release: str | None = None) -> None:
         """Restart it with another release: this one, or the one at `release`."""
