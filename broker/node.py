@@ -19,7 +19,6 @@ from broker.access.optional_tokens import tokens_for
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
-from broker.calls.broker_calls import BrokerCalls
 from broker.cluster_image import ClusterImage
 from broker.configuration.controller_settings import controller_settings_of
 from broker.configuration.dynamic_config import DynamicConfig
@@ -31,16 +30,15 @@ from broker.controller.controller_session import ControllerSession
 from broker.controller.damage_reports import DamageReports
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
-from broker.controller.producer_ids import ProducerIds
 from broker.controller.registration import Registration
 from broker.coordination.host import HostContext
 from broker.coordination.shard import ShardContext
+from broker.coordinators import Coordinators
 from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.full_disk_handover import FullDiskHandover
-from broker.groups.host import GroupHost
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
@@ -56,11 +54,6 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.traffic_history import TrafficHistory
-from broker.transactions.directory import TransactionDirectory
-from broker.transactions.hanging import HangingWatch
-from broker.transactions.host import TransactionHost
-from broker.transactions.orphans import Orphans
-from broker.transactions.participant import Participant
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
@@ -135,9 +128,8 @@ class Node:
             led=self._reconciler.led_replicas,
             check_interval_s=config.replica_lag_time_max_ms / 2000,
         )
-        self.producer_ids = self._producer_ids()
         self._replica_context = self._new_replica_context()
-        self._add_coordinators(self._host_context(), config)
+        self._add_coordinators()
         self._cleaning = self._log_cleaning()
         self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
         self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
@@ -147,14 +139,13 @@ class Node:
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
 
-    def _add_coordinators(self, hosts: HostContext, config: NodeConfig) -> None:
-        self.groups = GroupHost(hosts, config.groups, has_transactions=lambda: self.transactions.has_topic)
-        self.calls = BrokerCalls(hosts, tls=lambda: self.replication_tls)
-        self.transactions = TransactionHost(self._host_context(), config.transactions, self.calls, self.producer_ids)
-        self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
-        self.transaction_directory = TransactionDirectory(hosts, self.transactions, self.calls, self.authorizer)
-        self.hanging_watch = HangingWatch(hosts, self.transaction_directory, self.calls, self.replicas)
-        self._orphans = Orphans(hosts, self.transaction_directory, self.participant, self.calls, self.hanging_watch)
+    def _add_coordinators(self) -> None:
+        self._coordinators = parts = Coordinators(
+            self._host_context, self.config, self.authorizer, replicas=self.replicas, tls=lambda: self.replication_tls
+        )
+        self.groups, self.transactions, self.calls = parts.groups, parts.transactions, parts.calls
+        self.producer_ids, self.participant = parts.producer_ids, parts.participant
+        self.transaction_directory, self.hanging_watch = parts.directory, parts.hanging_watch
 
     @property
     def image(self) -> Image:
@@ -191,10 +182,7 @@ class Node:
         self._cluster_image.observe(partial(update_peers, self.quorum, self.config))
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
-        self._cluster_image.observe(self.groups.on_image_change)
-        self._cluster_image.observe(self.transactions.on_image_change)
-        self._cluster_image.observe(self.hanging_watch.on_image_change)
-        self._cluster_image.observe(self.calls.on_image_change)
+        self._cluster_image.observe(self._coordinators.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
         self._run(self._controller.run(), "controller")
@@ -238,9 +226,7 @@ class Node:
         self._run(self._directories.maintain(), "log maintenance")
         self._run(self._directories.space.run(), "freeing of full disks")
         self._run(self._full_disks.run(), "handover from full disks")
-        self._run(self.groups.run(), "consumer groups")
-        self._run(self.transactions.run(), "transactions")
-        self._run(self.hanging_watch.run(), "hanging transactions")
+        self._coordinators.run(self._run)
         self._run(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:
             self._run(self._cleaning.run(), "log cleaning")
@@ -253,8 +239,7 @@ class Node:
         self.is_draining = True
         if self._heartbeats is not None and self.broker_epoch is not None:
             await self.handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
-        self.groups.resign()
-        self.transactions.resign()
+        self._coordinators.resign()
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self.condition.on_answer(answer)
@@ -267,10 +252,7 @@ class Node:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self.transactions.close()
-        await self.calls.close()
-        await self.producer_ids.close()
-        await self.groups.close()
+        await self._coordinators.close()
         self._reconciler.close()
         self._cleaning.close()
         self.passwords.close()
@@ -422,14 +404,6 @@ class Node:
             tls=lambda: self.replication_tls,
             secret=lambda: self.image.access.secret,
             bounds=self.config.fetching,
-        )
-
-    def _producer_ids(self) -> ProducerIds:
-        return ProducerIds(
-            self.admin,
-            broker_id=self.broker_id,
-            broker_epoch=lambda: self.broker_epoch,
-            next_producer_id=lambda: self.image.next_producer_id,
         )
 
     def _new_registration(self, http: Endpoint, listeners: Mapping[str, Endpoint]) -> Registration:
