@@ -19,9 +19,10 @@ from api.kafka.context import Caller
 from api.kafka.order.served_api import Answer, Handler, ServedApi
 from api.kafka.records import produce
 from api.kafka.registry import NEEDS
-from api.kafka.rights.guard import completed, refusal
+from api.kafka.rights.guard import refusal
 from api.kafka.rights.needs import Remainder
 from api.kafka.rights.rights import Rights
+from broker.now_or_later import then
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
@@ -120,7 +121,7 @@ class FailingRequests:
             return structs.replace(response, responses=topics)
 
         is_follower = max(request.replica_id, request.replica_state.replica_id) >= 0
-        return answer if is_follower else completed(answer, complete)
+        return answer if is_follower else then(answer, complete)
 
 
 class _NoRights(Rights):
@@ -156,7 +157,7 @@ def _refused(key: ApiKey, handle: Handler, asked: tuple[Caller, RequestHeader, A
     except RefusedError as refused:
         return refusal(API[key].response, refused)
     if isinstance(verdict, Remainder):
-        return completed(handle(caller, header, verdict.request), verdict.complete)
+        return then(handle(caller, header, verdict.request), verdict.complete)
     return refusal(API[key].response, error) if verdict is None else verdict
 
 

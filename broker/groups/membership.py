@@ -25,6 +25,7 @@ from broker.groups.classic.consumer_protocol import (
 from broker.groups.classic.member import Joining
 from broker.groups.classic.subscription import CONSUMER
 from broker.groups.host import GroupHost
+from broker.now_or_later import result_of
 from metadata.image import Image
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
@@ -152,14 +153,14 @@ class Membership:
 
     async def _join(self) -> ErrorCode:
         """Join and sync; NONE: the member is in the generation and has its assignment."""
-        joined = await self._answer(self._ask_to_join())
+        joined = await result_of(self._ask_to_join())
         if isinstance(joined, ErrorCode):
             return joined
         assert isinstance(joined, JoinGroupResponse), joined
         if joined.error_code:
             return ErrorCode(joined.error_code)
         self.member_id = joined.member_id
-        synced = await self._answer(self._ask_to_sync(joined))
+        synced = await result_of(self._ask_to_sync(joined))
         if isinstance(synced, ErrorCode):
             return synced
         assert isinstance(synced, SyncGroupResponse), synced
@@ -188,10 +189,6 @@ class Membership:
                 return code
 
     # ---- requests
-
-    @staticmethod
-    async def _answer(answer: Any) -> Any:
-        return await answer if isinstance(answer, asyncio.Future) else answer
 
     def _ask_to_join(self) -> Any:
         identity, settings = self._identity, self._groups.settings

@@ -11,6 +11,7 @@ from broker.groups.coordinator import GroupCoordinator
 from broker.groups.offsets import TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record, read_record
+from broker.now_or_later import result_of
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
@@ -121,7 +122,7 @@ class GroupShard(Shard[GroupCoordinator]):
             )
 
         outcome = self.ask("", write) if self.leads else ErrorCode.NOT_COORDINATOR
-        return ErrorCode(await outcome if isinstance(outcome, asyncio.Future) else outcome)
+        return ErrorCode(await result_of(outcome))
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""

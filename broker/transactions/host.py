@@ -16,6 +16,7 @@ from broker.controller.producer_ids import ProducerIds
 from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
 from broker.coordination.shard import not_coordinator
+from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.replication.replica import Replica
 from broker.transactions.calls import (
@@ -161,9 +162,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
     ) -> Transaction:
         name = asked.transactional_id
         shard = self._shard_of(name)
-        answer = shard.ask(name, lambda core, call, now: method(core, call, asked, now))
-        if isinstance(answer, asyncio.Future):
-            answer = await answer
+        answer: object = await result_of(shard.ask(name, lambda core, call, now: method(core, call, asked, now)))
         if isinstance(answer, Transaction):
             return answer
         if not isinstance(answer, RefusedError) or (answer.code in _FENCING and shard.replica.may_be_replaced):

@@ -13,6 +13,7 @@ from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
 from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
+from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import Replica
@@ -103,7 +104,7 @@ class Participant:
             raise
         precondition(shard.core)
         answer = shard.ask(commit.group_id, lambda core, call, now: core.commit(call, commit, now, producer))
-        codes: Codes | ErrorCode = await answer if isinstance(answer, asyncio.Future) else answer
+        codes: Codes | ErrorCode = await result_of(answer)
         return dict.fromkeys(commit.offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     # ---- markers
@@ -112,7 +113,7 @@ class Participant:
         """Append the markers at once and wait until they are committed; a leader epoch of -1 is not checked."""
         check_transactions(self._context.image())
         outcomes = [self._write_marker(asked, partition) for partition in asked.partitions]
-        return [await outcome if isinstance(outcome, asyncio.Future) else outcome for outcome in outcomes]
+        return [await result_of(outcome) for outcome in outcomes]
 
     def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> ErrorCode | asyncio.Future[ErrorCode]:
         marker = asked.marker

@@ -29,6 +29,7 @@ from api.http.topics.partitions import offsets_at_leader
 from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.now_or_later import result_of
 from broker.steps import gather
 from wire.errors import ErrorCode
 from wire.identifiers import NO_GENERATION, NO_MEMBER
@@ -450,7 +451,7 @@ class ConsumerInstance:
         to_commit = self.commit_of(offsets)
         groups = self._context.node.groups
         answer = groups.ask(self.group_id, lambda core, call, now: core.commit(call, to_commit, now))
-        codes: Codes | ErrorCode = await answer if isinstance(answer, asyncio.Future) else answer
+        codes: Codes | ErrorCode = await result_of(answer)
         return dict.fromkeys(offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     async def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from api.http.groups.group_resources import (
@@ -23,6 +22,7 @@ from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.paths import path_text
 from api.http.routing.resources import Links
 from broker.access.audit import REQUESTER
+from broker.now_or_later import result_of
 from wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ async def delete_group(request: web.Request) -> web.StreamResponse:
 async def _delete(received: GroupRequest) -> web.Response:
     members_count = len(find_group(received).members)
     answer = received.context.node.groups.delete_group(received.group_id, REQUESTER.get())
-    code = await answer if isinstance(answer, asyncio.Future) else answer
+    code = await result_of(answer)
     if code is not ErrorCode.NONE:
         raise coordinator_error(code, received.group_id, members_count=members_count)
     return no_content()

@@ -32,6 +32,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.classic.fencing import commit_error
 from broker.groups.coordinator import OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.now_or_later import result_of
 from broker.steps import Pace, gather, sort
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
@@ -174,7 +175,7 @@ async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, Commit
     await asyncio.sleep(0)  # the coordinator takes all offsets in one step
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
     answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get())
-    codes = await answer if isinstance(answer, asyncio.Future) else answer
+    codes = await result_of(answer)
     refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
     if refused is not ErrorCode.NONE:
         raise coordinator_error(refused, received.group_id, members_count=_members_count(received))
@@ -207,7 +208,7 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
     answer = groups.delete_offsets(received.group_id, partitions, REQUESTER.get())
-    codes = await answer if isinstance(answer, asyncio.Future) else answer
+    codes = await result_of(answer)
     refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
     if refused is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
         raise group_not_empty(received.group_id, members_count)

@@ -11,9 +11,10 @@ from msgspec import structs
 
 from api.kafka.context import Caller, KafkaNode
 from api.kafka.leaders import reachable_leader
-from api.kafka.lists.list_rule import Handler, ListRule, result_of
+from api.kafka.lists.list_rule import Handler, ListRule
 from api.kafka.metadata import reachable_brokers
 from api.kafka.rights.operations import ALL_TOPIC_OPERATIONS
+from broker.now_or_later import result_of
 from broker.steps import sort
 from metadata.image import Endpoint, Image, Topic
 from metadata.topic_names import INTERNAL_TOPICS, check_name
@@ -56,7 +57,8 @@ class OnePage(ListRule):
         if request.topics and not names:
             return DescribeTopicPartitionsResponse()
         first = structs.replace(request, topics=[TopicRequest(name) for name in names[:PARTITIONS_MAX]])
-        page: DescribeTopicPartitionsResponse = await result_of(handle(caller, header, first))
+        page: Message | None = await result_of(handle(caller, header, first))
+        assert isinstance(page, DescribeTopicPartitionsResponse), page
         if page.next_cursor is None and len(names) > PARTITIONS_MAX:
             return structs.replace(page, next_cursor=Cursor(names[PARTITIONS_MAX], 0))
         return page

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from api.batch_checks import BatchSample
+from broker.now_or_later import result_of
 from wire.errors import RefusedError
 
 T = TypeVar("T")
@@ -74,7 +75,7 @@ class RecordChecks(BatchSample):
             answer = conclude()
         finally:
             self._end(turn)
-        return await answer if isinstance(answer, asyncio.Future) else answer
+        return await result_of(answer)
 
 
 async def _step(steps: Steps, pending: asyncio.Future[Any]) -> asyncio.Future[Any] | None:

@@ -6,6 +6,7 @@
 import asyncio
 
 from api.kafka.context import Caller
+from broker.now_or_later import result_of
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from wire.messages.headers import RequestHeader
 
@@ -21,4 +22,4 @@ async def _delete_all(caller: Caller, group_ids: list[str]) -> DeleteGroupsRespo
 
 async def _delete(caller: Caller, group_id: str) -> DeletableGroupResult:
     answer = caller.listener.context.node.groups.delete_group(group_id, caller.identity)
-    return DeletableGroupResult(group_id, await answer if isinstance(answer, asyncio.Future) else answer)
+    return DeletableGroupResult(group_id, await result_of(answer))

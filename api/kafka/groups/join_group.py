@@ -12,8 +12,8 @@ import uuid
 from typing import Final
 
 from api.kafka.context import Caller
-from api.kafka.groups.group_calls import respond
 from broker.groups.classic.member import Joining
+from broker.now_or_later import then
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -47,4 +47,4 @@ def handle(
         return JoinGroupResponse(error_code=answer, member_id=request.member_id)
 
     groups = caller.listener.context.node.groups
-    return respond(groups.ask(request.group_id, lambda core, call, now: core.join(call, joining, now)), response)
+    return then(groups.ask(request.group_id, lambda core, call, now: core.join(call, joining, now)), response)

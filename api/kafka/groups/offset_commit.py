@@ -11,10 +11,10 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
-from api.kafka.groups.group_calls import respond
 from api.kafka.leaders import topic_by_id, topic_by_name
 from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.now_or_later import then
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -51,7 +51,7 @@ def handle(
         answer = node.groups.set_offsets(commit, caller.identity, connection=caller.port)
     else:
         answer = node.groups.ask(request.group_id, lambda core, call, now: core.commit(call, commit, now))
-    return respond(answer, commit_request.response)
+    return then(answer, commit_request.response)
 
 
 class _Commit:

@@ -7,9 +7,9 @@ log.
 import asyncio
 
 from api.kafka.context import Caller
-from api.kafka.groups.group_calls import respond
 from broker.groups.coordinator import Codes
 from broker.groups.offsets import TopicPartition
+from broker.now_or_later import then
 from metadata.image import Image
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
@@ -32,7 +32,7 @@ def handle(
         if _exists(node.image, topic.name, one.partition_index)
     ]
     answer = node.groups.delete_offsets(request.group_id, partitions, caller.identity)
-    return respond(answer, lambda codes: _response(request, codes))
+    return then(answer, lambda codes: _response(request, codes))
 
 
 def _exists(image: Image, name: str, partition: int) -> bool:

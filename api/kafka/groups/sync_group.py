@@ -8,7 +8,7 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
-from api.kafka.groups.group_calls import respond
+from broker.now_or_later import then
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -26,4 +26,4 @@ def handle(
         return answer if isinstance(answer, SyncGroupResponse) else SyncGroupResponse(error_code=answer)
 
     groups = caller.listener.context.node.groups
-    return respond(groups.ask(request.group_id, lambda core, call, now: core.sync(call, request, now)), response)
+    return then(groups.ask(request.group_id, lambda core, call, now: core.sync(call, request, now)), response)

@@ -10,7 +10,8 @@ from typing import Any, Final
 from msgspec import structs
 
 from api.kafka.context import Caller
-from api.kafka.lists.list_rule import DECODED_AT_ONCE, Answer, Handler, ListRule, result_of
+from api.kafka.lists.list_rule import DECODED_AT_ONCE, Answer, Handler, ListRule
+from broker.now_or_later import result_of
 from broker.steps import Pace
 from wire.decoding import TEXT_BYTES_AN_ENTRY
 from wire.messages.headers import RequestHeader

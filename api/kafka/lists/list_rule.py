@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from api.kafka.context import Caller
+from broker.now_or_later import result_of
 from wire.codec import DecodeError
 from wire.errors import ErrorCode
 from wire.messages import API
@@ -59,7 +60,3 @@ class AtMost(ListRule):
         caller.listener.context.refusals.log_once("request refused", address=caller.address, reason=message)
         error = {"error_code": ErrorCode.INVALID_REQUEST, "error_message": message}
         return api.response(**{name: value for name, value in error.items() if name in fields})
-
-
-async def result_of(answer: Answer) -> Any:
-    return await answer if isinstance(answer, asyncio.Future) else answer

@@ -21,6 +21,7 @@ from api.kafka.context import Caller
 from api.kafka.lists.long_messages import answer_long_request
 from api.kafka.order.request_scope import Scope
 from api.kafka.order.served_api import Access, Answer, ServedApi
+from broker.now_or_later import result_of
 from wire.codec import TooManyEntriesError
 from wire.connection import RequestFrame
 from wire.messages.headers import RequestHeader
@@ -128,7 +129,7 @@ async def _answer_after(
     await asyncio.wait(earlier)
     answer = served.handle(caller, header, request)
     _end_handling(caller, handled)
-    return await answer if isinstance(answer, asyncio.Future) else answer
+    return await result_of(answer)
 
 
 async def _answer_long_after(
