@@ -22,6 +22,7 @@ from broker.clock import Clock
 from broker.coordination.effects import Call, Effects, Now, Write
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.now_or_later import NowOrLater
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
@@ -81,6 +82,7 @@ class Coordinator(Protocol):
 
 
 Core = TypeVar("Core", bound=Coordinator)
+Result = TypeVar("Result")
 
 
 class Shard(ABC, Generic[Core]):
@@ -191,7 +193,7 @@ class Shard(ABC, Generic[Core]):
 
     # ---- requests
 
-    def ask(self, key: str, question: Callable[[Core, Call, Now], None]) -> Any:
+    def ask(self, key: str, question: Callable[[Core, Call, Now], None]) -> NowOrLater[Any]:
         """Call the core; returns its answer or a future for it. Cancelling the future cancels the call.
 
         The future's result is ErrorCode.NOT_COORDINATOR if this epoch ends first.
@@ -210,7 +212,7 @@ class Shard(ABC, Generic[Core]):
         future.add_done_callback(lambda done: self._cancel_call(key, call) if done.cancelled() else None)
         return future
 
-    def execute(self, event: Callable[[Core, Now], Any]) -> Any:
+    def execute(self, event: Callable[[Core, Now], Result]) -> Result:
         """Call the core and return its result."""
         result = event(self.core, self.now())
         self._carry_out()

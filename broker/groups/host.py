@@ -1,27 +1,40 @@
-"""The consumer groups of this broker: a `GroupShard` for each partition of `__consumer_offsets` that it leads."""
+"""The consumer groups of this broker: a `GroupShard` for each partition of `__consumer_offsets` that it leads.
+
+Listeners read and change groups of all kinds through the methods of `GroupHost`. A method whose answer may come later
+does not raise: the answer has the error code.
+"""
 
 import asyncio
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from broker.access.identity import Identity
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
 from broker.errors import OutcomeUnknownError
-from broker.groups.coordinator import GroupCoordinator, OffsetsToCommit
+from broker.groups.classic.member import Joining
+from broker.groups.coordinator import GroupCoordinator
+from broker.groups.group import Group, GroupState
 from broker.groups.offset_audit import OffsetAudit, moves_back
-from broker.groups.offsets import TopicPartition
+from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.shard import GroupShard
+from broker.now_or_later import NowOrLater, then
+from broker.producer import Producer
 from broker.replication.replica import Replica
+from broker.steps import keep
 from metadata.delta import Delta
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
+from wire.messages.join_group import JoinGroupResponse
+from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 EXPIRING_AT_ONCE: Final = 20
+
+Response = TypeVar("Response")
 
 
 class GroupHost(CoordinatorHost[GroupShard]):
@@ -40,23 +53,20 @@ class GroupHost(CoordinatorHost[GroupShard]):
         self._topics_deleted = asyncio.Event()
         self._audit = OffsetAudit(context.shards.loop)
 
-    # ---- for listeners
+    # ---- reading: these raise as `shard` and `shards`
 
-    def ask(self, group_id: str, question: Callable[[GroupCoordinator, Call, Now], None]) -> Any:
-        """The core's answer or a future for it (see `Shard.ask`); an ErrorCode if this broker has no such shard."""
-        try:
-            return self.shard(group_id).ask(group_id, question)
-        except RefusedError as refused:
-            return refused.code
+    def group(self, group_id: str) -> Group | None:
+        """The group, unless it is unknown or being deleted."""
+        return self.shard(group_id).offsets.existing_group(group_id)
 
-    def execute(self, group_id: str, event: Callable[[GroupCoordinator, Now], Any]) -> Any:
-        """Call the group's core (see `Shard.execute`); raises as `shard`."""
-        return self.shard(group_id).execute(event)
+    async def groups(self, is_wanted: Callable[[Group], bool]) -> list[Group]:
+        """The wanted ones of this broker's groups, found in steps; none that is being deleted."""
+        groups = [group for shard in self.shards() for group in shard.groups.values()]
+        return await keep(lambda group: group.state is not GroupState.DEAD and is_wanted(group), groups)
 
-    def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
-        """Handle a heartbeat; raises as `shard`."""
-        shard = self.shard(group_id)
-        return shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
+    def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
+        """The committed offsets of those partitions for which no commit or transaction is under way."""
+        return self.shard(group_id).offsets.stable_offsets(group_id, partitions)
 
     def must_confirm(self, shard: GroupShard) -> bool:
         """Whether a consumer may start at offsets read from the shard only after its `confirm_leadership` (T5)."""
@@ -64,32 +74,67 @@ class GroupHost(CoordinatorHost[GroupShard]):
         has_followers = state is not None and len(state.replicas) > 1
         return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())
 
-    # ---- changes from outside of a group: they answer as `ask`, and are audited
+    # ---- requests of members
+
+    def join(self, joining: Joining) -> NowOrLater[JoinGroupResponse]:
+        """Answer when all members have joined. Cancel the future if the client disconnects."""
+        request = joining.request
+        answer = self._ask(request.group_id, lambda core, call, now: core.join(call, joining, now))
+        return _or_refusal(answer, partial(JoinGroupResponse, member_id=request.member_id))
+
+    def sync(self, request: SyncGroupRequest) -> NowOrLater[SyncGroupResponse]:
+        """Answer when the leader's assignments are in the log. Cancel the future if the client disconnects."""
+        answer = self._ask(request.group_id, lambda core, call, now: core.sync(call, request, now))
+        return _or_refusal(answer, SyncGroupResponse)
+
+    def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
+        """Handle a heartbeat; raises as `shard`."""
+        shard = self.shard(group_id)
+        return shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
+
+    def leave(self, group_id: str, members: Iterable[tuple[str, str | None]]) -> list[ErrorCode]:
+        """Remove members, given as (member id, instance id); returns an error code for each. Raises as `shard`."""
+        return self.shard(group_id).execute(lambda core, now: core.leave(group_id, members, now))
+
+    def commit(self, commit: OffsetsToCommit, producer: Producer | None = None) -> NowOrLater[ChangeResult]:
+        """Answer when the log has the offsets; with a `producer` they are pending until its transaction ends."""
+        return self._ask(commit.group_id, lambda core, call, now: core.offsets.commit(call, commit, now, producer))
+
+    # ---- changes from outside of a group: these are audited
 
     def set_offsets(
         self, commit: OffsetsToCommit, requester: Identity | None, *, connection: Hashable | None = None
-    ) -> Any:
+    ) -> NowOrLater[ChangeResult]:
         """Commit offsets without a member. `connection`: that of a client which may be a consumer."""
         is_back = False
 
         def question(core: GroupCoordinator, call: Call, now: Now) -> None:
             nonlocal is_back
-            is_back = moves_back(commit, core.offsets_of(commit.group_id))
-            core.commit(call, commit, now)
+            is_back = moves_back(commit, core.offsets.committed(commit.group_id))
+            core.offsets.commit(call, commit, now)
 
-        answer = self.ask(commit.group_id, question)
+        answer = self._ask(commit.group_id, question)
         self._audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))
         return answer
 
-    def delete_offsets(self, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None) -> Any:
-        answer = self.ask(group_id, lambda core, call, _: core.delete_offsets(call, group_id, partitions))
+    def delete_offsets(
+        self, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None
+    ) -> NowOrLater[ChangeResult]:
+        answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_offsets(call, group_id, partitions))
         self._audit.delete_offsets(answer, group_id, partitions, requester)
         return answer
 
-    def delete_group(self, group_id: str, requester: Identity | None) -> Any:
-        answer = self.ask(group_id, lambda core, call, _: core.delete_group(call, group_id))
+    def delete_group(self, group_id: str, requester: Identity | None) -> NowOrLater[ErrorCode]:
+        answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_group(call, group_id))
         self._audit.delete_group(answer, group_id, requester)
         return answer
+
+    def _ask(self, group_id: str, question: Callable[[GroupCoordinator, Call, Now], None]) -> NowOrLater[Any]:
+        """The core's answer (see `Shard.ask`), or an ErrorCode if this broker does not coordinate the group."""
+        try:
+            return self.shard(group_id).ask(group_id, question)
+        except RefusedError as refused:
+            return refused.code
 
     # ---- leadership
 
@@ -98,13 +143,13 @@ class GroupHost(CoordinatorHost[GroupShard]):
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # perhaps before this broker led
-        if shard.core.groups:
-            self._log.info("groups loaded", log=shard.replica.name, groups=len(shard.core.groups), seconds=seconds)
+        if shard.groups:
+            self._log.info("groups loaded", log=shard.replica.name, groups=len(shard.groups), seconds=seconds)
 
     def _resign(self, partition: int) -> None:
         shard = self._shards[partition]
-        if shard.is_loaded and shard.core.groups:
-            self._log.info("groups handed over", log=shard.replica.name, groups=len(shard.core.groups))
+        if shard.is_loaded and shard.groups:
+            self._log.info("groups handed over", log=shard.replica.name, groups=len(shard.groups))
         super()._resign(partition)
 
     # ---- deleting offsets
@@ -121,7 +166,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
     async def expire_offsets(self) -> None:
         """Delete expired offsets, a few groups at a time so that the loop stays responsive."""
         for shard in list(self._shards.values()):
-            group_ids = list(shard.core.groups) if shard.is_loaded else []
+            group_ids = list(shard.groups) if shard.is_loaded else []
             for at in range(0, len(group_ids), EXPIRING_AT_ONCE):
                 if shard.leads:
                     shard.execute(partial(_expire_offsets, group_ids[at : at + EXPIRING_AT_ONCE]))
@@ -150,5 +195,10 @@ class GroupHost(CoordinatorHost[GroupShard]):
                     await shard.forget_deleted()
 
 
+def _or_refusal(answer: NowOrLater[Any], response: Callable[..., Response]) -> NowOrLater[Response]:
+    """Turn a bare error code into a response that has it."""
+    return then(answer, lambda one: response(error_code=one) if isinstance(one, ErrorCode) else one)
+
+
 def _expire_offsets(group_ids: list[str], core: GroupCoordinator, now: Now) -> None:
-    core.expire_offsets(group_ids, now)
+    core.offsets.expire(group_ids, now)

@@ -23,9 +23,9 @@ from broker.groups.classic.consumer_protocol import (
     encode_subscription,
 )
 from broker.groups.classic.member import Joining
-from broker.groups.classic.subscription import CONSUMER
+from broker.groups.group import CONSUMER
 from broker.groups.host import GroupHost
-from broker.now_or_later import result_of
+from broker.now_or_later import NowOrLater, result_of
 from metadata.image import Image
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
@@ -107,9 +107,8 @@ class Membership:
         await asyncio.gather(self._task, return_exceptions=True)
         self._task = None
         if self.member_id and not self.is_over:
-            group_id, leaving = self._identity.group_id, [(self.member_id, None)]
             with contextlib.suppress(RefusedError):
-                self._groups.execute(group_id, lambda core, now: core.leave(group_id, leaving, now))
+                self._groups.leave(self._identity.group_id, [(self.member_id, None)])
         self._clear_assignment()
 
     # ---- in the group
@@ -154,16 +153,10 @@ class Membership:
     async def _join(self) -> ErrorCode:
         """Join and sync; NONE: the member is in the generation and has its assignment."""
         joined = await result_of(self._ask_to_join())
-        if isinstance(joined, ErrorCode):
-            return joined
-        assert isinstance(joined, JoinGroupResponse), joined
         if joined.error_code:
             return ErrorCode(joined.error_code)
         self.member_id = joined.member_id
         synced = await result_of(self._ask_to_sync(joined))
-        if isinstance(synced, ErrorCode):
-            return synced
-        assert isinstance(synced, SyncGroupResponse), synced
         if synced.error_code:
             return ErrorCode(synced.error_code)
         try:
@@ -190,7 +183,7 @@ class Membership:
 
     # ---- requests
 
-    def _ask_to_join(self) -> Any:
+    def _ask_to_join(self) -> NowOrLater[JoinGroupResponse]:
         identity, settings = self._identity, self._groups.settings
         session_ms = max(settings.session_timeout_ms_min, min(SESSION_TIMEOUT_MS, settings.session_timeout_ms_max))
         subscription = encode_subscription(sorted(self.topics))
@@ -209,9 +202,9 @@ class Membership:
             new_member_id=f"{identity.client_id}-{uuid.uuid4()}",
             requires_member_id=False,  # no connection can lose it
         )
-        return self._groups.ask(identity.group_id, lambda core, call, now: core.join(call, joining, now))
+        return self._groups.join(joining)
 
-    def _ask_to_sync(self, joined: JoinGroupResponse) -> Any:
+    def _ask_to_sync(self, joined: JoinGroupResponse) -> NowOrLater[SyncGroupResponse]:
         self._counts = {}
         assignments = []
         if joined.leader == joined.member_id and not joined.skip_assignment:
@@ -224,7 +217,7 @@ class Membership:
             protocol_name=joined.protocol_name,
             assignments=assignments,
         )
-        return self._groups.ask(request.group_id, lambda core, call, now: core.sync(call, request, now))
+        return self._groups.sync(request)
 
     def _divide(self, protocol: str, members: list[JoinGroupResponseMember]) -> list[SyncGroupRequestAssignment]:
         """As the leader, assign partitions to all members."""

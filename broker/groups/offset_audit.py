@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.access.identity import Identity
-from broker.groups.coordinator import Codes, OffsetsToCommit
-from broker.groups.offsets import GroupOffsets, TopicPartition
+from broker.groups.offsets import ChangeResult, GroupOffsets, OffsetsToCommit, TopicPartition
+from broker.now_or_later import NowOrLater
 from wire.errors import ErrorCode
 
 LINES_MAX: Final = 10
@@ -23,8 +23,8 @@ PERIOD_S: Final = 3600.0
 SERIES_MAX: Final = 10_000
 """Commits of further connections and groups are all logged."""
 
-Outcome = Codes | ErrorCode
-Answer = Outcome | asyncio.Future[Outcome]
+Answer = NowOrLater[Any]
+"""A `ChangeResult`, or a future of one."""
 
 
 class _Commit(NamedTuple):
@@ -111,7 +111,7 @@ def _when_answered(answer: Answer, on_outcome: Callable[[str], None]) -> None:
         on_outcome(_outcome(answer))
 
 
-def _outcome(answer: Outcome) -> str:
+def _outcome(answer: ChangeResult) -> str:
     """`done` if it holds for any partition, else the error's name."""
     codes = [answer] if isinstance(answer, ErrorCode) else list(answer.values())
     return "done" if not codes or ErrorCode.NONE in codes else codes[0].name

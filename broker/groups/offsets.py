@@ -9,6 +9,8 @@ last member left; members keep the offsets of their topics; without group member
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from wire.errors import ErrorCode
+
 
 class TopicPartition(NamedTuple):
     topic: str
@@ -26,6 +28,30 @@ class CommittedOffset(NamedTuple):
     metadata: str = ""
     commit_timestamp_ms: int = 0
     expire_timestamp_ms: int | None = None
+
+
+class OffsetsToCommit(NamedTuple):
+    """A commit and its sender; a consumer that assigns its partitions itself has generation -1 and no member id."""
+
+    group_id: str
+    member_id: str
+    instance_id: str | None
+    generation_id: int
+    offsets: Mapping[TopicPartition, CommittedOffset]
+    retention_ms: int | None = None
+    """From the request; None: the cluster's (`offsets.retention.minutes`)."""
+
+
+StableOffsets = dict[TopicPartition, CommittedOffset | None]
+"""The offsets of partitions for which no commit is under way; None: the group has none."""
+Codes = Mapping[TopicPartition, ErrorCode]
+ChangeResult = Codes | ErrorCode
+"""The answer to a change of offsets: an error code for each partition, or one for all."""
+
+
+def first_error(result: ChangeResult) -> ErrorCode:
+    """NONE if no partition was refused."""
+    return result if isinstance(result, ErrorCode) else next(filter(None, result.values()), ErrorCode.NONE)
 
 
 class GroupOffsets:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
@@ -17,6 +17,9 @@ from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
+
+if TYPE_CHECKING:
+    from broker.groups.group import Group
 
 FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
@@ -47,6 +50,9 @@ class GroupShard(Shard[GroupCoordinator]):
         super().__init__(
             replica, GroupCoordinator(settings), context, write_timeout_ms=settings.offsets_commit_timeout_ms
         )
+        self.groups: Mapping[str, Group] = self.core.groups
+        self.offsets = self.core.offsets
+        """For readers that stay with one leader epoch; changes go through `GroupHost`."""
         self._topics = topics
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
         self._deleted_topics: list[str] = []
@@ -56,7 +62,7 @@ class GroupShard(Shard[GroupCoordinator]):
 
     async def _load_until(self, end_offset: int) -> None:
         await super()._load_until(end_offset)
-        group_ids = list(self.core.groups)
+        group_ids = list(self.groups)
         for at in range(0, len(group_ids), LOAD_RECORDS):
             self.core.start_sessions(group_ids[at : at + LOAD_RECORDS], self.now())
             await asyncio.sleep(0)
@@ -79,10 +85,10 @@ class GroupShard(Shard[GroupCoordinator]):
         for producer_id, key, value in self._undecided:
             record = read_record(key, value)
             if isinstance(record, OffsetRecord):
-                self.core.load_pending(record, producer_id, self.now())
+                self.offsets.load_pending(record, producer_id, self.now())
         self._undecided = PendingRecords()
-        self.core.on_loaded(topics=self._topics())
-        self.core.forget_topics(self._deleted_topics)
+        self.offsets.on_loaded(topics=self._topics())
+        self.offsets.forget_topics(self._deleted_topics)
 
     # ---- events
 
@@ -91,7 +97,7 @@ class GroupShard(Shard[GroupCoordinator]):
         appended = self.replica.append_marker(marker, bumps_epoch=bumps_epoch)
 
         def committed(_: Now) -> None:
-            self.core.end_transaction(marker.producer_id, commits=marker.commits)
+            self.offsets.end_transaction(marker.producer_id, commits=marker.commits)
 
         self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
         self._carry_out()
@@ -127,13 +133,17 @@ class GroupShard(Shard[GroupCoordinator]):
     def forget_topics(self, names: Iterable[str]) -> None:
         """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""
         if self.is_loaded:
-            self.core.forget_topics(names)
+            self.offsets.forget_topics(names)
         else:
             self._deleted_topics += names
 
     async def forget_deleted(self) -> None:
         """Delete offsets of deleted topics, a few groups at a time. Raises as `wait_until_written`."""
-        while self.leads and self.is_loaded and self.execute(lambda core, _: core.forget_deleted(FORGETTING_AT_ONCE)):
+
+        def step(*_: object) -> bool:
+            return self.offsets.forget_deleted(FORGETTING_AT_ONCE)
+
+        while self.leads and self.is_loaded and self.execute(step):
             await self.wait_until_written()
 
     def _cancel_call(self, group_id: str, call: Call, /) -> None:

@@ -11,8 +11,8 @@ from weakref import WeakValueDictionary
 from broker.calls.broker_calls import BrokerCalls
 from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
-from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
+from broker.groups.offsets import ChangeResult, Codes, OffsetsToCommit
 from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
@@ -84,7 +84,7 @@ class Participant:
         commit: OffsetsToCommit,
         *,
         adds: bool,
-        precondition: Callable[[GroupCoordinator], None] = lambda _: None,
+        precondition: Callable[[], None] = lambda: None,
     ) -> Codes:
         """Write offsets of a group that this broker coordinates; they take effect when the transaction commits (T5).
 
@@ -95,16 +95,15 @@ class Participant:
         verifications = {}
         if not replica.log.has_open_transaction(*producer):
             verifications = await self.verify(transactional_id, producer, [replica], adds=adds)
-        shard = self._groups.shard(commit.group_id)
+        replica = self._groups.shard(commit.group_id).replica
         try:
-            check_verified(shard.replica, producer, verifications)
+            check_verified(replica, producer, verifications)
         except RefusedError as refused:
             if refused.code in RETRIABLE:  # every client retries this code, and keeps the group's coordinator
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, refused.message) from None
             raise
-        precondition(shard.core)
-        answer = shard.ask(commit.group_id, lambda core, call, now: core.commit(call, commit, now, producer))
-        codes: Codes | ErrorCode = await result_of(answer)
+        precondition()
+        codes: ChangeResult = await result_of(self._groups.commit(commit, producer))
         return dict.fromkeys(commit.offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     # ---- markers

@@ -16,7 +16,7 @@ from api.http.atomic.retries import Retries
 from api.http.consumers.consumer_instance import AT_ONCE, OUT_OF_RANGE, ConsumerInstance
 from api.http.consumers.instances import Instances
 from api.http.protocol.errors import DAMAGED, ApiError, bad_request, topic_not_found
-from api.http.protocol.group_errors import OFFSET_MOVED, coordinator_error, instance_not_found
+from api.http.protocol.group_errors import OFFSET_MOVED, coordinator_error, group_not_empty, instance_not_found
 from api.http.protocol.in_flight import count_request_bytes
 from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from api.http.reads.record_rendering import records_in
@@ -24,8 +24,7 @@ from api.http.routing.context import Context
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal
 from broker.calls.messages import BrokerCall
-from broker.groups.classic.fencing import commit_error
-from broker.groups.coordinator import GroupCoordinator
+from broker.groups.group import GroupState
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.node import Node
 from broker.producer import Producer
@@ -110,40 +109,40 @@ async def _compare_and_set(
             f"instance {instance.instance_id!r} commits by itself, also records whose batch has failed: create one"
             " without auto.commit.enable"
         )
-    committed = _stable_offsets(shard.core, group_id, ranges)
+    committed = _stable_offsets(context.node, group_id, ranges)
     for one, offset in committed.items():  # first, so that a repeat learns its outcome when the instance is gone
         if offset is not None and offset > ranges[one].start:
             raise _moved_error(ranges[one], f"the group has committed offset {offset}", committed)
     if instance is None:
         raise instance_not_found(group_id, asked.offsets.instance_id)
     with instances.keep(instance):
-        await _check_owner(shard.core, instance, ranges)
+        await _check_owner(context.node, instance, ranges)
         await _check_nothing_skipped(context, instance, ranges, committed)
         await _write(context.node, instance, asked, committed)
 
 
-def _stable_offsets(core: GroupCoordinator, group_id: str, partitions: Collection[TopicPartition]) -> _Committed:
-    offsets, changing = core.offsets_of(group_id), core.changing_partitions(group_id)
-    if any(one in changing for one in partitions):
+def _stable_offsets(node: Node, group_id: str, partitions: Collection[TopicPartition]) -> _Committed:
+    stable = node.groups.stable_offsets(group_id, partitions)
+    if len(stable) < len(partitions):
         raise _unstable_error(group_id)
-    return {one: None if (found := offsets.get(one)) is None else found.offset for one in partitions}
+    return {one: None if found is None else found.offset for one, found in stable.items()}
 
 
-async def _check_owner(core: GroupCoordinator, instance: ConsumerInstance, ranges: Collection[TopicPartition]) -> None:
+async def _check_owner(node: Node, instance: ConsumerInstance, ranges: Collection[TopicPartition]) -> None:
     if not await instance.wait_until_assigned(0):
         raise RefusedError(ErrorCode.REBALANCE_IN_PROGRESS, f"group {instance.group_id!r} is rebalancing")
     instance.check_owned(ranges)
-    group = core.existing_group(instance.group_id)
-    if group is not None and not instance.topics and (code := commit_error(group, "", None, -1)):
-        raise coordinator_error(code, instance.group_id, members_count=len(group.members))
+    group = node.groups.group(instance.group_id)
+    if group is not None and not instance.topics and group.state is not GroupState.EMPTY:
+        raise group_not_empty(instance.group_id, max(1, len(group.members)))
 
 
 async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, committed: _Committed) -> None:
     ends = {one: consumed.end for one, consumed in _ranges_of(asked).items()}
 
-    def precondition(core: GroupCoordinator) -> None:
+    def precondition() -> None:
         instance.check()
-        if _stable_offsets(core, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():
+        if _stable_offsets(node, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():
             raise _unstable_error(instance.group_id)
         for one in ends:
             if node.image.topic(one.topic) is None:  # a new topic of its name would inherit the offset (S17)

@@ -26,9 +26,8 @@ from api.http.protocol.group_errors import (
     instance_not_found,
 )
 from api.http.topics.partitions import offsets_at_leader
-from broker.groups.coordinator import Codes, OffsetsToCommit
 from broker.groups.membership import Identity, Membership
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import ChangeResult, Codes, CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.now_or_later import result_of
 from broker.steps import gather
 from wire.errors import ErrorCode
@@ -319,9 +318,7 @@ class ConsumerInstance:
     def _stable_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset | None]:
         """The committed offsets of those partitions for which no commit is under way; None if there is none."""
         self.check()
-        core = self._shard.core
-        offsets, changing = core.offsets_of(self.group_id), core.changing_partitions(self.group_id)
-        return {one: offsets.get(one) for one in partitions if one not in changing}
+        return self._shard.offsets.stable_offsets(self.group_id, partitions)
 
     async def _confirm_offsets(self) -> ApiError | None:
         """Return an error if the offsets that were read may be outdated, since another broker may coordinate (T5)."""
@@ -428,7 +425,7 @@ class ConsumerInstance:
             self.check_owned(offsets)
         if not offsets:
             return
-        refused = next(filter(None, (await self._commit_at_coordinator(offsets)).values()), ErrorCode.NONE)
+        refused = first_error(await self._commit_at_coordinator(offsets))
         if refused in (ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION):
             raise ApiError(503, RETRIABLE, f"group {self.group_id!r} has begun to rebalance: try again")
         if refused is ErrorCode.UNKNOWN_MEMBER_ID and self._membership is not None:
@@ -448,15 +445,12 @@ class ConsumerInstance:
         return OffsetsToCommit(self.group_id, *who, offsets)
 
     async def _commit_at_coordinator(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Codes:
-        to_commit = self.commit_of(offsets)
-        groups = self._context.node.groups
-        answer = groups.ask(self.group_id, lambda core, call, now: core.commit(call, to_commit, now))
-        codes: Codes | ErrorCode = await result_of(answer)
+        codes: ChangeResult = await result_of(self._context.node.groups.commit(self.commit_of(offsets)))
         return dict.fromkeys(offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     async def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
         self.check()
-        offsets = self._shard.core.offsets_of(self.group_id)
+        offsets = self._shard.offsets.committed(self.group_id)
         committed = {one: found for one in partitions if (found := offsets.get(one)) is not None}
         if (doubt := await self._confirm_offsets()) is not None:
             raise doubt

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from api.http.groups.group_resources import (
     ConsumerDataList,
-    assigned_to,
     consumer_path,
     consumer_resource,
     facts_of,
@@ -28,8 +27,7 @@ from wire.errors import ErrorCode
 if TYPE_CHECKING:
     from aiohttp import web
 
-    from broker.groups.classic.group import Group
-    from broker.groups.classic.member import Member
+    from broker.groups.group import Group, GroupMember
     from broker.groups.offsets import TopicPartition
 
 
@@ -50,13 +48,13 @@ class ConsumerAssignmentDataList(Listing, tag="KafkaConsumerAssignmentList"):
 
 def find_group(received: GroupRequest) -> Group:
     """Return the group; 404 if there is none."""
-    group = received.context.node.groups.shard(received.group_id).core.existing_group(received.group_id)
+    group = received.context.node.groups.group(received.group_id)
     if group is None or group.can_be_removed:
         raise group_not_found(received.group_id)
     return group
 
 
-def _find_member(received: GroupRequest, group: Group) -> Member:
+def _find_member(received: GroupRequest, group: Group) -> GroupMember:
     member_id = path_text(received.request, "consumer")
     member = group.members.get(member_id)
     if member is None:
@@ -100,7 +98,7 @@ async def list_assignments(request: web.Request) -> web.StreamResponse:
 async def _assignments(received: GroupRequest) -> web.StreamResponse:
     links, group = Links(received.request), find_group(received)
     member = _find_member(received, group)
-    data = (_assignment(links, group, member, one) for one in sorted(assigned_to(group, member)))
+    data = (_assignment(links, group, member, one) for one in sorted(group.assignment_of(member.member_id)))
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
     return await links.reply(ConsumerAssignmentDataList, path, data)
 
@@ -113,7 +111,7 @@ async def _one_assignment(received: GroupRequest) -> web.Response:
     group, names = find_group(received), received.request.match_info
     member = _find_member(received, group)
     partition = parse_integer(names["partition"])
-    for one in assigned_to(group, member):
+    for one in group.assignment_of(member.member_id):
         if (names["topic"], partition) == one:
             return json_reply(_assignment(Links(received.request), group, member, one))
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {names['topic'][:SHOWN_MAX]!r}"
@@ -121,7 +119,7 @@ async def _one_assignment(received: GroupRequest) -> web.Response:
     raise ApiError(404, PARTITION_NOT_FOUND, f"{where} is not assigned to this member now: see {path}")
 
 
-def _assignment(links: Links, group: Group, member: Member, one: TopicPartition) -> ConsumerAssignmentData:
+def _assignment(links: Links, group: Group, member: GroupMember, one: TopicPartition) -> ConsumerAssignmentData:
     where = f"{one.topic}/partitions/{one.partition}"
     return ConsumerAssignmentData(
         metadata=links.metadata(f"{consumer_path(group.group_id, member.member_id)}/assignments/{where}"),
@@ -141,8 +139,7 @@ async def delete_group(request: web.Request) -> web.StreamResponse:
 
 async def _delete(received: GroupRequest) -> web.Response:
     members_count = len(find_group(received).members)
-    answer = received.context.node.groups.delete_group(received.group_id, REQUESTER.get())
-    code = await result_of(answer)
+    code = await result_of(received.context.node.groups.delete_group(received.group_id, REQUESTER.get()))
     if code is not ErrorCode.NONE:
         raise coordinator_error(code, received.group_id, members_count=members_count)
     return no_content()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
-from api.http.groups.group_resources import assigned_to, consumer_path, group_path
+from api.http.groups.group_resources import consumer_path, group_path
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX, parse_integer
@@ -29,8 +29,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from api.http.routing.context import Context
-    from broker.groups.classic.group import Group
-    from broker.groups.classic.member import Member
+    from broker.groups.group import Group, GroupMember
     from broker.groups.offsets import CommittedOffset
 
 
@@ -79,7 +78,7 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
 
 class Lag(NamedTuple):
     partition: TopicPartition
-    member: Member | None
+    member: GroupMember | None
     committed: CommittedOffset | None
     log_start_offset: int | None
     high_watermark: int | None
@@ -92,10 +91,10 @@ class Lag(NamedTuple):
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
-    readers: dict[TopicPartition, Member] = {}
+    readers: dict[TopicPartition, GroupMember] = {}
     pace = Pace()
     for member in list(group.members):
-        readers.update(dict.fromkeys(assigned_to(group, member), member))
+        readers.update(dict.fromkeys(group.assignment_of(member.member_id), member))
         await pace.pause_if_due()
     committed = dict(group.offsets)
     image, rights = context.node.image, client_rights()

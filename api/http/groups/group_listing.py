@@ -25,7 +25,7 @@ from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
 from api.http.routing.resources import Links, next_path
-from broker.groups.classic.group_state import GroupState
+from broker.groups.group import GroupState
 from broker.groups.host import OFFSETS_TOPIC
 from broker.steps import collect, keep, sort
 from metadata.access.acls import ResourceType
@@ -132,15 +132,11 @@ def _coordinators(context: Context) -> dict[int, Broker]:
 
 
 async def _local_groups(context: Context, query: GroupQuery) -> list[GroupFacts]:
+    broker_id, rights = context.node.broker_id, client_rights()
     try:
-        shards = context.node.groups.shards()
+        groups = await context.node.groups.groups(lambda group: rights.may_see(ResourceType.GROUP, group.group_id))
     except RefusedError as refused:
         raise coordinator_unavailable(refused.message) from None
-    broker_id, rights = context.node.broker_id, client_rights()
-    groups = await keep(
-        lambda group: group.state is not GroupState.DEAD and rights.may_see(ResourceType.GROUP, group.group_id),
-        [group for shard in shards for group in shard.core.groups.values()],
-    )
     return await _select(await collect(facts_of(group, broker_id) for group in groups), query)
 
 

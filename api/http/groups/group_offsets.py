@@ -29,9 +29,8 @@ from api.http.routing.paths import check_partition
 from api.http.routing.resources import Links
 from api.http.topics.partitions import offsets_at_leader
 from broker.access.audit import REQUESTER
-from broker.groups.classic.fencing import commit_error
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.group import GroupState
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.now_or_later import result_of
 from broker.steps import Pace, gather, sort
 from metadata.access.acls import ResourceType
@@ -174,9 +173,7 @@ async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, Commit
     """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
     await asyncio.sleep(0)  # the coordinator takes all offsets in one step
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
-    answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get())
-    codes = await result_of(answer)
-    refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
+    refused = first_error(await result_of(received.context.node.groups.set_offsets(to_commit, REQUESTER.get())))
     if refused is not ErrorCode.NONE:
         raise coordinator_error(refused, received.group_id, members_count=_members_count(received))
 
@@ -192,7 +189,7 @@ def topic_by_name(context: Context, name: str) -> Topic:
 
 
 def _members_count(received: GroupRequest) -> int:
-    group = received.context.node.groups.shard(received.group_id).core.existing_group(received.group_id)
+    group = received.context.node.groups.group(received.group_id)
     return 0 if group is None else len(group.members)
 
 
@@ -207,9 +204,7 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
-    answer = groups.delete_offsets(received.group_id, partitions, REQUESTER.get())
-    codes = await result_of(answer)
-    refused = codes if isinstance(codes, ErrorCode) else next(filter(None, codes.values()), ErrorCode.NONE)
+    refused = first_error(await result_of(groups.delete_offsets(received.group_id, partitions, REQUESTER.get())))
     if refused is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
         raise group_not_empty(received.group_id, members_count)
     if refused is not ErrorCode.NONE:
@@ -225,9 +220,9 @@ async def _reset(received: GroupRequest) -> web.StreamResponse:
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
     targets = _targets(received, wanted)
-    group = received.context.node.groups.shard(received.group_id).core.existing_group(received.group_id)
-    if group is not None and not wanted.dry_run:
-        _check_empty(received)
+    group = received.context.node.groups.group(received.group_id)
+    if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
+        raise group_not_empty(received.group_id, len(group.members))  # before leaders are asked; the commit checks too
     committed = {} if group is None else dict(group.offsets)
     moves = await _moves(received.context, wanted, targets, committed)
     offsets = {one: CommittedOffset(offset) for one, offset in moves.items()}
@@ -253,13 +248,6 @@ def _check_one_way(wanted: GroupOffsetReset) -> None:
         raise bad_request(
             "topics and partitions exclude each other: give one, or none for all that the group committed"
         )
-
-
-def _check_empty(received: GroupRequest) -> None:
-    """Fail early, before leaders are asked; the coordinator checks again at the commit."""
-    group = received.context.node.groups.shard(received.group_id).core.existing_group(received.group_id)
-    if group is not None and commit_error(group, NO_MEMBER, None, NO_GENERATION) is not ErrorCode.NONE:
-        raise group_not_empty(received.group_id, len(group.members))
 
 
 def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPartition]:

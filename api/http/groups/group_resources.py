@@ -2,31 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, TypeAlias
 from urllib.parse import quote
 
 from msgspec import Struct
 
 from api.http.protocol.answers import Listing, Relationship, Resource
-from broker.groups.classic.consumer_protocol import decode_assignment
-from broker.groups.classic.group_state import GroupState
-from broker.groups.classic.subscription import CONSUMER
-from wire.codec import DecodeError
+from broker.groups.group import Group, GroupMember, GroupState, GroupType
 
 if TYPE_CHECKING:
     from api.http.routing.resources import Links
-    from broker.groups.classic.group import Group
-    from broker.groups.classic.member import Member
-    from broker.groups.offsets import TopicPartition
 
-StateName: TypeAlias = Literal["EMPTY", "PREPARING_REBALANCE", "COMPLETING_REBALANCE", "STABLE", "DEAD"]
-_STATES: Final[dict[GroupState, StateName]] = {
-    GroupState.EMPTY: "EMPTY",
-    GroupState.PREPARING_REBALANCE: "PREPARING_REBALANCE",
-    GroupState.COMPLETING_REBALANCE: "COMPLETING_REBALANCE",
-    GroupState.STABLE: "STABLE",
-    GroupState.DEAD: "DEAD",
-}
+StateName: TypeAlias = Literal[tuple(GroupState.__members__)]  # type: ignore[valid-type]  # for the OpenAPI document
+TypeName: TypeAlias = Literal[tuple(GroupType.__members__)]  # type: ignore[valid-type]  # the same
 
 
 class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
@@ -36,7 +24,7 @@ class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     partition_assignor: str
     """The assignment strategy that the members agreed on; empty unless the group is stable."""
     state: StateName
-    type: Literal["CLASSIC"]
+    type: TypeName
     is_mixed_consumer_group: bool
     protocol_type: str
     """`consumer`; another word for a group of other members, such as Kafka Connect's; empty if it never had any."""
@@ -72,7 +60,7 @@ class ConsumerDataList(Listing, tag="KafkaConsumerList"):
     data: list[ConsumerData]
 
 
-class GroupFacts(Struct):
+class GroupFacts(Struct, omit_defaults=True):
     consumer_group_id: str
     is_simple: bool
     partition_assignor: str
@@ -81,15 +69,14 @@ class GroupFacts(Struct):
     generation_id: int
     members_count: int
     coordinator_id: int
+    type: GroupType = GroupType.CLASSIC
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:
     is_simple = group.state is GroupState.EMPTY and not group.protocol_type
-    name = group.protocol_name if group.state is GroupState.STABLE else None
-    members = len(group.members)
     return GroupFacts(
-        group.group_id, is_simple, name or "", group.state, group.protocol_type or "", group.generation_id, members,
-        broker_id,
+        group.group_id, is_simple, group.assignor, group.state, group.protocol_type or "", group.generation_id,
+        len(group.members), broker_id, group.type,
     )  # fmt: skip
 
 
@@ -105,8 +92,8 @@ def group_resource(links: Links, facts: GroupFacts) -> ConsumerGroupData:
         consumer_group_id=facts.consumer_group_id,
         is_simple=facts.is_simple,
         partition_assignor=facts.partition_assignor,
-        state=_STATES[facts.state],
-        type="CLASSIC",
+        state=facts.state.name,
+        type=facts.type.name,
         is_mixed_consumer_group=False,
         protocol_type=facts.protocol_type,
         generation_id=facts.generation_id,
@@ -123,7 +110,7 @@ def consumer_path(group_id: str, member_id: str) -> str:
     return f"{group_path(group_id)}/consumers/{quote(member_id, safe='')}"
 
 
-def consumer_resource(links: Links, group_id: str, member: Member) -> ConsumerData:
+def consumer_resource(links: Links, group_id: str, member: GroupMember) -> ConsumerData:
     path = consumer_path(group_id, member.member_id)
     return ConsumerData(
         metadata=links.metadata(path),
@@ -137,13 +124,3 @@ def consumer_resource(links: Links, group_id: str, member: Member) -> ConsumerDa
         rebalance_timeout_ms=member.rebalance_timeout_ms,
         assignments=links.relationship(f"{path}/assignments"),
     )
-
-
-def assigned_to(group: Group, member: Member) -> tuple[TopicPartition, ...]:
-    """Return the partitions of a member; known only for consumers, while the group is stable."""
-    if group.state is not GroupState.STABLE or group.protocol_type != CONSUMER:
-        return ()
-    try:
-        return decode_assignment(member.assignment)
-    except DecodeError:
-        return ()

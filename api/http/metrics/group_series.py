@@ -103,7 +103,7 @@ class GroupSeries:
         turns, committed = LoopTurns(), list[_CommittedOffset]()
         by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
-            for group_id, group in list(shard.core.groups.items()):
+            for group_id, group in list(shard.groups.items()):
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
                 for one, at in list(group.offsets):
                     committed.append(_CommittedOffset(shard, shown, one, at.offset))

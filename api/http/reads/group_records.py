@@ -5,7 +5,7 @@ from typing import Any, Final
 import msgspec
 
 from broker.groups.classic.consumer_protocol import decode_assignment, decode_subscription
-from broker.groups.classic.subscription import CONSUMER
+from broker.groups.group import CONSUMER
 from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_record
 from wire.codec import DecodeError
 from wire.record_batch import Record

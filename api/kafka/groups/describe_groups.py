@@ -9,10 +9,14 @@ from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
-from broker.groups.classic.group_answers import group_description
-from broker.groups.classic.group_state import GroupState
+from broker.groups.group import Group, GroupState
 from wire.errors import ErrorCode, RefusedError
-from wire.messages.describe_groups import DescribedGroup, DescribeGroupsRequest, DescribeGroupsResponse
+from wire.messages.describe_groups import (
+    DescribedGroup,
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
 from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
 
@@ -27,11 +31,11 @@ def handle(caller: Caller, header: RequestHeader, request: DescribeGroupsRequest
 
 def _describe(caller: Caller, version: int, group_id: str, operations: int) -> DescribedGroup:
     try:
-        group = caller.listener.context.node.groups.shard(group_id).core.existing_group(group_id)
+        group = caller.listener.context.node.groups.group(group_id)
     except RefusedError as refused:
         return DescribedGroup(error_code=refused.code, group_id=group_id)
     if group is not None:
-        return group_description(group, operations)
+        return _description(group, operations)
     if version >= NOT_FOUND_SINCE:
         return DescribedGroup(
             error_code=ErrorCode.GROUP_ID_NOT_FOUND,
@@ -40,3 +44,20 @@ def _describe(caller: Caller, version: int, group_id: str, operations: int) -> D
             group_state=GroupState.DEAD,
         )
     return DescribedGroup(group_id=group_id, group_state=GroupState.DEAD, authorized_operations=operations)
+
+
+def _description(group: Group, operations: int) -> DescribedGroup:
+    members = [
+        DescribedGroupMember(
+            one.member_id, one.instance_id, one.client_id, one.client_host, *group.encode_member(one.member_id)
+        )
+        for one in group.members
+    ]
+    return DescribedGroup(
+        group_id=group.group_id,
+        group_state=group.state,
+        protocol_type=group.protocol_type or "",
+        protocol_data=group.assignor,
+        members=members,
+        authorized_operations=operations,
+    )

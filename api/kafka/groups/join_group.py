@@ -7,13 +7,12 @@ If the connection closes before the answer, the member must send another request
 never got its id is removed at once.
 """
 
-import asyncio
 import uuid
 from typing import Final
 
 from api.kafka.context import Caller
 from broker.groups.classic.member import Joining
-from broker.now_or_later import then
+from broker.now_or_later import NowOrLater
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -24,9 +23,7 @@ NAME_LENGTH_MAX: Final = 249
 """The longest name in a member id; Kafka's limit for instance ids."""
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: JoinGroupRequest
-) -> JoinGroupResponse | asyncio.Future[JoinGroupResponse]:
+def handle(caller: Caller, header: RequestHeader, request: JoinGroupRequest) -> NowOrLater[JoinGroupResponse]:
     instance_id = request.group_instance_id
     if instance_id is not None and not 0 < len(instance_id) <= NAME_LENGTH_MAX:
         return JoinGroupResponse(error_code=ErrorCode.INVALID_REQUEST, member_id=request.member_id)
@@ -40,11 +37,4 @@ def handle(
         requires_member_id=header.api_version >= MEMBER_ID_FIRST_SINCE,
         may_skip_assignment=header.api_version >= SKIPPING_SINCE,
     )
-
-    def response(answer: JoinGroupResponse | ErrorCode) -> JoinGroupResponse:
-        if isinstance(answer, JoinGroupResponse):
-            return answer
-        return JoinGroupResponse(error_code=answer, member_id=request.member_id)
-
-    groups = caller.listener.context.node.groups
-    return then(groups.ask(request.group_id, lambda core, call, now: core.join(call, joining, now)), response)
+    return caller.listener.context.node.groups.join(joining)

@@ -19,11 +19,8 @@ def handle(caller: Caller, header: RequestHeader, request: LeaveGroupRequest) ->
     leaving = (
         [(one.member_id, one.group_instance_id) for one in request.members] if is_many else [(request.member_id, None)]
     )
-    groups = caller.listener.context.node.groups
     try:
-        codes: list[ErrorCode] = groups.execute(
-            request.group_id, lambda core, now: core.leave(request.group_id, leaving, now)
-        )
+        codes = caller.listener.context.node.groups.leave(request.group_id, leaving)
     except RefusedError as refused:
         return LeaveGroupResponse(error_code=refused.code)
     if not is_many:

@@ -7,14 +7,12 @@ Each partition has its own code; unknown ones do not prevent the others. The emp
 without a group commit to it. Only members need a name.
 """
 
-import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.leaders import topic_by_id, topic_by_name
-from broker.groups.coordinator import Codes, OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
-from broker.now_or_later import then
+from broker.groups.offsets import ChangeResult, CommittedOffset, OffsetsToCommit, TopicPartition
+from broker.now_or_later import NowOrLater, then
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -31,9 +29,7 @@ NOT_FOUND_SINCE: Final = 9
 IDS_SINCE: Final = 10
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: OffsetCommitRequest
-) -> OffsetCommitResponse | asyncio.Future[OffsetCommitResponse]:
+def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) -> NowOrLater[OffsetCommitResponse]:
     node = caller.listener.context.node
     commit_request = _Commit(node.image, header.api_version, request)
     if not commit_request.offsets:
@@ -50,7 +46,7 @@ def handle(
     if commit.generation_id < 0:
         answer = node.groups.set_offsets(commit, caller.identity, connection=caller.port)
     else:
-        answer = node.groups.ask(request.group_id, lambda core, call, now: core.commit(call, commit, now))
+        answer = node.groups.commit(commit)
     return then(answer, commit_request.response)
 
 
@@ -81,7 +77,7 @@ class _Commit:
         except RefusedError as refused:
             return refused.code
 
-    def response(self, answer: Codes | ErrorCode) -> OffsetCommitResponse:
+    def response(self, answer: ChangeResult) -> OffsetCommitResponse:
         topics = []
         for requested, topic in zip(self._request.topics, self._topics, strict=True):
             partitions = [
@@ -91,7 +87,7 @@ class _Commit:
             topics.append(OffsetCommitResponseTopic(requested.name, requested.topic_id, partitions))
         return OffsetCommitResponse(topics=topics)
 
-    def _code(self, answer: Codes | ErrorCode, topic: Topic | ErrorCode, partition: int) -> ErrorCode:
+    def _code(self, answer: ChangeResult, topic: Topic | ErrorCode, partition: int) -> ErrorCode:
         if isinstance(topic, ErrorCode):
             return topic
         if isinstance(answer, ErrorCode):

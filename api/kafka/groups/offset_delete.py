@@ -4,12 +4,9 @@ Topics to which members are subscribed get GROUP_SUBSCRIBED_TO_TOPIC. Answered o
 log.
 """
 
-import asyncio
-
 from api.kafka.context import Caller
-from broker.groups.coordinator import Codes
-from broker.groups.offsets import TopicPartition
-from broker.now_or_later import then
+from broker.groups.offsets import ChangeResult, TopicPartition
+from broker.now_or_later import NowOrLater, then
 from metadata.image import Image
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
@@ -21,9 +18,7 @@ from wire.messages.offset_delete import (
 )
 
 
-def handle(
-    caller: Caller, _: RequestHeader, request: OffsetDeleteRequest
-) -> OffsetDeleteResponse | asyncio.Future[OffsetDeleteResponse]:
+def handle(caller: Caller, _: RequestHeader, request: OffsetDeleteRequest) -> NowOrLater[OffsetDeleteResponse]:
     node = caller.listener.context.node
     partitions = [
         TopicPartition(topic.name, one.partition_index)
@@ -40,7 +35,7 @@ def _exists(image: Image, name: str, partition: int) -> bool:
     return topic is not None and 0 <= partition < len(topic.partitions)
 
 
-def _response(request: OffsetDeleteRequest, codes: Codes | ErrorCode) -> OffsetDeleteResponse:
+def _response(request: OffsetDeleteRequest, codes: ChangeResult) -> OffsetDeleteResponse:
     if isinstance(codes, ErrorCode):
         return OffsetDeleteResponse(error_code=codes)
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from api.kafka.context import Caller
-from broker.groups.coordinator import GroupCoordinator
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
 from metadata.image import Image
@@ -58,7 +57,7 @@ def handle(
         except RefusedError as refused:
             groups.append(OffsetFetchResponseGroup(query.group_id, error_code=refused.code))
             continue
-        groups.append(_group(shard.core, node.image, version, query, stable=stable))
+        groups.append(_group(shard, node.image, version, query, stable=stable))
         if stable and node.groups.must_confirm(shard):
             doubtful.setdefault(shard, []).append(query.group_id)
     if doubtful:
@@ -125,10 +124,10 @@ def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchRes
 
 
 def _group(
-    core: GroupCoordinator, image: Image, version: int, query: OffsetFetchRequestGroup, *, stable: bool
+    shard: GroupShard, image: Image, version: int, query: OffsetFetchRequestGroup, *, stable: bool
 ) -> OffsetFetchResponseGroup:
-    offsets = core.offsets_of(query.group_id)
-    unstable = core.unstable_partitions(query.group_id) if stable else ()
+    offsets = shard.offsets.committed(query.group_id)
+    unstable = shard.offsets.unstable_partitions(query.group_id) if stable else ()
     topics = [
         OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic))
         for topic in _topic_queries(image, version, offsets, query.topics)

@@ -10,8 +10,7 @@ from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.transactions.client_checks import check_usable, has_partition
-from broker.groups.coordinator import Codes, GroupCoordinator, OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import Codes, CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.producer import Producer
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -72,7 +71,7 @@ async def _commit(
     node = caller.listener.context.node
     topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
 
-    def check_topics(_: GroupCoordinator) -> None:
+    def check_topics() -> None:
         """The offset of a topic that was deleted during the verification would count for the next of its name (S17)."""
         if any(node.image.topic_ids.get(name) != topic_id for name, topic_id in topic_ids.items()):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic was deleted meanwhile")

@@ -13,7 +13,7 @@ from broker.groups.offsets import TopicPartition
 from wire import codec
 from wire.codec import DecodeError
 from wire.identifiers import NO_GENERATION
-from wire.schema import NEVER, Int32, Message, Versions, empty, since
+from wire.schema import NEVER, Int16, Int32, Message, Versions, empty, since
 
 WRITTEN_VERSION: Final = 1
 READ_VERSION_MAX: Final = 3
@@ -23,6 +23,15 @@ _VERSION: Final = struct.Struct(">h")
 class _TopicPartitions(Message, frozen=True):
     topic: str = ""
     partitions: list[Int32] = empty()
+
+
+class _Topics(Message, frozen=True):
+    """The beginning of a subscription, the same in all versions."""
+
+    wire_versions: ClassVar = Versions(0, 0, flexible_from=NEVER)
+
+    version: Int16 = 0
+    topics: list[str] = empty()
 
 
 class _Subscription(Message, frozen=True):
@@ -60,6 +69,11 @@ def decode_subscription(data: bytes) -> Subscription:
     version, rest = _versioned(data)
     message = codec.decode(_Subscription, rest, version)
     return Subscription(tuple(message.topics), tuple(_flat(message.owned_partitions)), message.generation_id)
+
+
+def decode_topics(data: bytes) -> list[str]:
+    """Decode only the topics of a subscription, whatever follows them; raises DecodeError."""
+    return codec.decode(_Topics, data, 0).topics
 
 
 def encode_assignment(partitions: Iterable[TopicPartition]) -> bytes:

@@ -4,12 +4,13 @@ Pure. A member that was replaced (KIP-345), removed or missed a rebalance gets t
 gives up its partitions. So it can't commit offsets for partitions that another member has by now.
 """
 
-from broker.groups.classic.group_state import GroupFacts, GroupState
+from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.member import Member
+from broker.groups.group import GroupState
 from wire.errors import ErrorCode
 
 
-def find_member(group: GroupFacts, member_id: str, instance_id: str | None) -> tuple[Member | None, ErrorCode]:
+def find_member(group: ClassicFacts, member_id: str, instance_id: str | None) -> tuple[Member | None, ErrorCode]:
     """The member with both ids, or None and the error code."""
     if instance_id is None:
         return group.members.get(member_id), ErrorCode.UNKNOWN_MEMBER_ID
@@ -20,7 +21,7 @@ def find_member(group: GroupFacts, member_id: str, instance_id: str | None) -> t
 
 
 def find_current_member(
-    group: GroupFacts, member_id: str, instance_id: str | None, generation_id: int
+    group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int
 ) -> tuple[Member | None, ErrorCode]:
     """As `find_member`, and only in the group's current generation; NONE with a member."""
     member, refusal = find_member(group, member_id, instance_id)
@@ -31,7 +32,7 @@ def find_current_member(
     return member, ErrorCode.NONE
 
 
-def commit_error(group: GroupFacts, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
+def commit_error(group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
     """The error code for a commit by this member; NONE if it is allowed.
 
     Consumers that assign partitions themselves, and administrators, commit without member and generation (-1): allowed
@@ -49,15 +50,13 @@ def commit_error(group: GroupFacts, member_id: str, instance_id: str | None, gen
 
 
 def transactional_commit_error(
-    group: GroupFacts | None, member_id: str, instance_id: str | None, generation_id: int
+    group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int
 ) -> ErrorCode:
-    """As `commit_error`, for offsets in a transaction; `group` is None if it is unknown.
+    """As `commit_error`, for offsets in a transaction.
 
     Producers from before KIP-447 name no member, and their transactional id fences them. A producer can't take part in
     a rebalance, so it never gets REBALANCE_IN_PROGRESS.
     """
-    if group is None:
-        return ErrorCode.ILLEGAL_GENERATION if generation_id >= 0 else ErrorCode.NONE
     if generation_id < 0 and (group.state is GroupState.EMPTY or (not member_id and instance_id is None)):
         return ErrorCode.NONE
     return find_current_member(group, member_id, instance_id, generation_id)[1]

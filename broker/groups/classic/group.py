@@ -13,15 +13,16 @@ are refused (fencing). Invariants:
 from collections.abc import Mapping
 
 from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Committed, Effects, Failed, Now, Write
-from broker.groups.classic.fencing import find_current_member, find_member
+from broker.coordination.effects import Call, Committed, Effects, Failed, LogRecord, Now, Write
+from broker.groups.classic.facts import ClassicFacts
+from broker.groups.classic.fencing import commit_error, find_current_member, find_member, transactional_commit_error
 from broker.groups.classic.gathering import Gathering
 from broker.groups.classic.group_answers import join_response, rejoin_response, sync_response
-from broker.groups.classic.group_state import GroupFacts, GroupState
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
+from broker.groups.group import GroupState
 from broker.groups.group_deadlines import Deadline, Event
-from broker.groups.offsets import GroupOffsets
+from broker.groups.offsets import OffsetsToCommit
 from broker.groups.records import GroupMetadataValue, group_record
 from wire.errors import ErrorCode
 from wire.identifiers import NO_MEMBER
@@ -29,14 +30,12 @@ from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
-class Group(GroupFacts):
-    """A group at its coordinator."""
+class ClassicGroup(ClassicFacts):
+    """A group whose members join and sync, and whose leader assigns the partitions."""
 
     def __init__(self, group_id: str, effects: Effects[Deadline], settings: GroupSettings, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
-        self.offsets = GroupOffsets()
-        self.stored_count = 0
-        """How often the members were written; 0: the log has no record of them."""
+        self.members = Members()
         self._effects = effects
         self._settings = settings
         self._pending: dict[str, None] = {}  # member ids that were assigned and not used yet
@@ -49,9 +48,25 @@ class Group(GroupFacts):
 
     @property
     def can_be_removed(self) -> bool:
-        """Whether the group has no members, offsets or records."""
-        is_idle = self.state is GroupState.EMPTY and not self._pending and not self.stored_count
-        return is_idle and not self.offsets
+        return not self._pending and super().can_be_removed
+
+    def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
+        check = transactional_commit_error if in_transaction else commit_error
+        return check(self, commit.member_id, commit.instance_id, commit.generation_id)
+
+    def on_deadline(self, deadline: Deadline, now: Now) -> None:
+        match deadline.event:
+            case Event.SESSION:
+                self.session_due(deadline.member_id, now)
+            case Event.PENDING_JOIN:
+                self.pending_join_due(deadline.member_id, now)
+            case Event.REBALANCE:
+                self.rebalance_due(now)
+            case Event.SYNC:
+                self.sync_due(now)
+
+    def tombstones(self) -> list[LogRecord]:
+        return [group_record(self.group_id, None)]
 
     # ---- joining
 
@@ -346,7 +361,7 @@ class Group(GroupFacts):
         self._effects.writes.append(Write([record], committed, failed))
 
     def restore(self, value: GroupMetadataValue | None) -> None:
-        """Load a record of the log; later ones may follow, and then `start_sessions`."""
+        """Load a record of the log; later ones may follow, and no session runs yet."""
         self.stored_count = 0 if value is None else 1
         self.members = Members()
         value = value or GroupMetadataValue()
@@ -358,11 +373,6 @@ class Group(GroupFacts):
             is_twice = one.group_instance_id and self.members.of_instance(one.group_instance_id)
             if one.member_id not in self.members and not is_twice:  # a bad record must not stop the node
                 self.members.add(stored_member(value, one))
-
-    def start_sessions(self, now: Now) -> None:
-        """Start the members' sessions after a new coordinator has read the log."""
-        for member in self.members:
-            self._renew_session(member, now)
 
     # ---- staying and leaving
 
@@ -420,7 +430,6 @@ class Group(GroupFacts):
                 return
 
     def renew_session(self, member_id: str, now: Now) -> None:
-        """Restart the member's session timeout after another request of it; no effect if it is unknown."""
         if (member := self.members.get(member_id)) is not None:
             self._renew_session(member, now)
 

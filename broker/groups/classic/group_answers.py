@@ -1,19 +1,13 @@
-"""The answers about a classic group: to members and to administrators. Pure; decides nothing."""
+"""The answers to the members of a classic group. Pure; decides nothing."""
 
-from typing import Final
-
-from broker.groups.classic.group_state import GroupFacts, GroupState
-from broker.groups.classic.member import NO_BYTES, Joining, Member
+from broker.groups.classic.facts import ClassicFacts
+from broker.groups.classic.member import Joining, Member
 from wire.identifiers import NO_MEMBER
-from wire.messages.describe_groups import DescribedGroup, DescribedGroupMember
 from wire.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
-from wire.messages.list_groups import ListedGroup
 from wire.messages.sync_group import SyncGroupResponse
 
-CLASSIC: Final = "classic"
 
-
-def join_response(group: GroupFacts, member: Member) -> JoinGroupResponse:
+def join_response(group: ClassicFacts, member: Member) -> JoinGroupResponse:
     """The answer to JoinGroup for the next generation; only the leader gets all members, to assign partitions."""
     return JoinGroupResponse(
         generation_id=group.generation_id,
@@ -25,7 +19,7 @@ def join_response(group: GroupFacts, member: Member) -> JoinGroupResponse:
     )
 
 
-def rejoin_response(group: GroupFacts, member: Member, joining: Joining, old_leader: str | None) -> JoinGroupResponse:
+def rejoin_response(group: ClassicFacts, member: Member, joining: Joining, old_leader: str | None) -> JoinGroupResponse:
     """The answer to a static member that returns while its generation continues.
 
     A leader learns that it need not assign partitions (KIP-814). An older client could not understand that: it gets its
@@ -44,42 +38,14 @@ def rejoin_response(group: GroupFacts, member: Member, joining: Joining, old_lea
     )
 
 
-def sync_response(group: GroupFacts, member: Member) -> SyncGroupResponse:
+def sync_response(group: ClassicFacts, member: Member) -> SyncGroupResponse:
     return SyncGroupResponse(
         protocol_type=group.protocol_type, protocol_name=group.protocol_name, assignment=member.assignment
     )
 
 
-def _all_members(group: GroupFacts) -> list[JoinGroupResponseMember]:
+def _all_members(group: ClassicFacts) -> list[JoinGroupResponseMember]:
     return [
         JoinGroupResponseMember(one.member_id, one.instance_id, one.metadata_for(group.protocol_name))
         for one in group.members
     ]
-
-
-def group_description(group: GroupFacts, authorized_operations: int) -> DescribedGroup:
-    """The answer to DescribeGroups; metadata and assignments are included only while the group is stable."""
-    is_stable = group.state is GroupState.STABLE
-    members = [
-        DescribedGroupMember(
-            one.member_id,
-            one.instance_id,
-            one.client_id,
-            one.client_host,
-            one.metadata_for(group.protocol_name) if is_stable else NO_BYTES,
-            one.assignment if is_stable else NO_BYTES,
-        )
-        for one in group.members
-    ]
-    return DescribedGroup(
-        group_id=group.group_id,
-        group_state=group.state,
-        protocol_type=group.protocol_type or "",
-        protocol_data=(group.protocol_name or "") if is_stable else "",
-        members=members,
-        authorized_operations=authorized_operations,
-    )
-
-
-def group_listing(group: GroupFacts) -> ListedGroup:
-    return ListedGroup(group.group_id, group.protocol_type or "", group.state, CLASSIC)

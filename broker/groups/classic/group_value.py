@@ -6,12 +6,12 @@ coordinator has another generation.
 
 from collections.abc import Mapping
 
-from broker.groups.classic.group_state import GroupFacts
+from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.member import NO_BYTES, Member, Protocol
 from broker.groups.records import GroupMetadataValue, MemberMetadata
 
 
-def stored_value(group: GroupFacts, assignments: Mapping[str, bytes]) -> GroupMetadataValue:
+def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> GroupMetadataValue:
     """The group's current state with these assignments, by member id."""
     members = [
         MemberMetadata(

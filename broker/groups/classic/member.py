@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from broker.coordination.effects import Call
+from broker.groups.group import GroupMember
 from wire.messages.join_group import JoinGroupRequest
 
 NO_BYTES = b""
@@ -24,15 +25,9 @@ class Protocol(NamedTuple):
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
-class Member:
+class Member(GroupMember):
     """One member. `joining` and `syncing`: the calls that wait for its JoinGroup and SyncGroup answers."""
 
-    member_id: str
-    instance_id: str | None
-    client_id: str
-    client_host: str
-    session_timeout_ms: int
-    rebalance_timeout_ms: int
     protocols: tuple[Protocol, ...]
     assignment: bytes = NO_BYTES
     joining: Call | None = None

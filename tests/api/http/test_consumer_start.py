@@ -2,8 +2,7 @@
 
 import pytest
 
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
 from tests.api.http.instance_client import Client
 from tests.api.http.real_groups import group_cluster
@@ -44,7 +43,7 @@ async def test_an_offset_that_moves_during_the_confirmation_is_read_again(consum
 
     async def move_first(shard):
         commit = OffsetsToCommit("g", "", None, -1, {TopicPartition("t", 0): CommittedOffset(2)})
-        shard.ask("g", lambda core, call, now: core.commit(call, commit, now))
+        shard.ask("g", lambda core, call, now: core.offsets.commit(call, commit, now))
         monkeypatch.setattr(GroupShard, "confirm_leadership", confirm)
         return await confirm(shard)
 

@@ -277,7 +277,7 @@ async def test_s17_nothing_is_committed_of_a_topic_that_is_gone(api):
     assert 204 == (await client("POST", "/offsets")).status
     refused = await client("POST", "/offsets", json={"offsets": [one | {"offset": 1}]})
     assert (404, 40401) == (refused.status, refused.body["error_code"])
-    assert api.cluster.running_nodes[0].groups.shard("g").core.offsets_of("g").get(TopicPartition("t", 0)) is None
+    assert not api.cluster.running_nodes[0].groups.shard("g").offsets.committed("g")
 
 
 async def test_a_position_starts_at_an_offset_that_was_committed_while_it_was_looked_up(api, monkeypatch):
@@ -387,12 +387,12 @@ async def test_a_group_of_something_else_is_not_joined(api):
         protocols=[JoinGroupRequestProtocol("sessioned", b"")],
     )
     joining = Joining(request, "worker", "/127.0.0.1", "worker-1", requires_member_id=False)
-    joined = await groups.ask("g", lambda core, call, now: core.join(call, joining, now))
+    joined = await groups.join(joining)
     assert "worker-1" == joined.member_id
     client = await Client(api, nodes=(1,)).make(["t"])
     refused = await client("GET", "/records?timeout=10000")
     assert (409, 40906) == (refused.status, refused.body["error_code"])
-    groups.execute("g", lambda core, now: core.leave("g", [("worker-1", None)], now))
+    groups.leave("g", [("worker-1", None)])
     async with asyncio.timeout(60):
         while not await client.assigned():  # noqa: ASYNC110 - the other end of a socket
             await asyncio.sleep(0.05)  # sleeps: only members are notified

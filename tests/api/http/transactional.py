@@ -5,8 +5,7 @@ import contextlib
 from api.http.atomic.leaders import append_all
 from api.http.atomic.retries import Retries
 from api.http.atomic.transactional_ids import TransactionalId
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.transactions.calls import AddPartitions, EndTransaction
 from broker.transactions.transaction import TransactionPartition
 from tests.api.http.real_groups import C, GroupApi, group_cluster

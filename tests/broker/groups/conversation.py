@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import LogRecord, Now, Write
 from broker.groups.classic.member import Joining
-from broker.groups.coordinator import GroupCoordinator, OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.coordinator import GroupCoordinator
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import read_record
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
@@ -100,19 +100,19 @@ class Conversation:
         assert not more, more
         call = next(self._calls)
         asked = OffsetsToCommit("g", member_id, instance_id, generation_id, {partition: committed}, retention_ms)
-        self.core.commit(call, asked, self.now)
+        self.core.offsets.commit(call, asked, self.now)
         self.carry_out()
         return call
 
     def delete_group(self) -> int:
         call = next(self._calls)
-        self.core.delete_group(call, "g")
+        self.core.offsets.delete_group(call, "g")
         self.carry_out()
         return call
 
     def delete_offsets(self, *partitions: TopicPartition) -> int:
         call = next(self._calls)
-        self.core.delete_offsets(call, "g", partitions)
+        self.core.offsets.delete_offsets(call, "g", partitions)
         self.carry_out()
         return call
 
@@ -140,7 +140,7 @@ class Conversation:
         return ErrorCode(answer if isinstance(answer, int) else answer.error_code)
 
     def offset(self, topic: str = "t", partition: int = 0) -> int | None:
-        found = self.core.offsets_of("g").get(TopicPartition(topic, partition))
+        found = self.core.offsets.committed("g").get(TopicPartition(topic, partition))
         return None if found is None else found.offset
 
     # ---- time and the log
@@ -195,16 +195,16 @@ class Conversation:
             assert record is not None
             other.core.load(record, self.now)
         other.core.start_sessions(list(other.core.groups), self.now)
-        other.core.on_loaded(topics={"t": 1, "u": 1})
+        other.core.offsets.on_loaded(topics={"t": 1, "u": 1})
         other.forget_deleted()
         return other
 
     def delete_topic(self, name: str) -> None:
-        self.core.forget_topics([name])
+        self.core.offsets.forget_topics([name])
         self.forget_deleted()
 
     def forget_deleted(self) -> None:
-        while self.core.forget_deleted(1):
+        while self.core.offsets.forget_deleted(1):
             self.carry_out()
 
     # ---- several steps at once

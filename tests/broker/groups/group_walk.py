@@ -206,7 +206,7 @@ class Walk:
         """Check the log, that the coordinator's offsets are those in the log, and that each call gets its answer."""
         self.group.commit_log()
         self.check_log()
-        assert dict(self.group.core.offsets_of("g")) == dict(self.group.successor().core.offsets_of("g"))
+        assert dict(self.group.core.offsets.committed("g")) == dict(self.group.successor().core.offsets.committed("g"))
         for _ in range(20):
             self.group.wait(30_000)
             self.group.commit_log()

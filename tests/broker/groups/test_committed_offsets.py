@@ -4,8 +4,7 @@ import time
 
 import pytest
 
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from tests.broker.groups.conversation import SUBSCRIBED_TO_T, Conversation
 from wire.errors import ErrorCode
 
@@ -15,7 +14,7 @@ T0, U0 = TopicPartition("t", 0), TopicPartition("u", 0)
 
 
 def expire_offsets(group: Conversation) -> None:
-    group.core.expire_offsets(list(group.core.groups), group.now)
+    group.core.offsets.expire(list(group.core.groups), group.now)
     group.carry_out()
 
 
@@ -165,7 +164,7 @@ def test_s17_a_commit_for_a_new_topic_of_the_same_name_stays_when_the_old_offset
     group = Conversation()
     group.commit(3)
     group.commit(4, topic="u")
-    group.core.forget_topics(["t"])
+    group.core.offsets.forget_topics(["t"])
     call = group.commit(1)
     group.forget_deleted()
     assert (NONE, 1, 1) == (group.code(call), group.offset(), group.successor().offset())
@@ -177,7 +176,7 @@ def test_s17_a_consumer_of_a_new_topic_of_the_same_name_does_not_get_the_old_off
     group.commit(3)
     group.commit(4, topic="u")
     group.commit_log()
-    group.core.forget_topics(["t"])
+    group.core.offsets.forget_topics(["t"])
     assert (None, 4) == (group.offset(), group.offset("u"))
     group.carry_out()
     assert (None, 4) == (group.offset(), group.offset("u"))
@@ -188,13 +187,13 @@ def test_s17_a_consumer_of_a_new_topic_of_the_same_name_does_not_get_the_old_off
 def test_a_deleted_topic_changes_only_groups_with_offsets_of_it():
     group = Conversation()
     group.commit(3)
-    group.core.forget_topics(["u"])
-    assert not group.core.forget_deleted(1)
-    group.core.forget_topics(["t"])
-    assert group.core.forget_deleted(1)
+    group.core.offsets.forget_topics(["u"])
+    assert not group.core.offsets.forget_deleted(1)
+    group.core.offsets.forget_topics(["t"])
+    assert group.core.offsets.forget_deleted(1)
     group.carry_out()
-    group.core.forget_topics(["t"])
-    assert not group.core.forget_deleted(1)
+    group.core.offsets.forget_topics(["t"])
+    assert not group.core.offsets.forget_deleted(1)
 
 
 def test_deleting_many_offsets_while_many_are_committed_takes_linear_time():
@@ -202,11 +201,11 @@ def test_deleting_many_offsets_while_many_are_committed_takes_linear_time():
     group = Conversation(is_prompt=False)
     old, current = ({TopicPartition(topic, n): CommittedOffset(1) for n in range(5_000)} for topic in "tu")
     for call, offsets in enumerate((old, current), start=100):
-        group.core.commit(call, OffsetsToCommit("g", "", None, -1, offsets), group.now)
+        group.core.offsets.commit(call, OffsetsToCommit("g", "", None, -1, offsets), group.now)
     group.carry_out()
     group.commit_log()
     group.delete_topic("t")
-    group.core.commit(102, OffsetsToCommit("g", "", None, -1, current), group.now)
+    group.core.offsets.commit(102, OffsetsToCommit("g", "", None, -1, current), group.now)
     group.carry_out()
     began_s = time.process_time()
     group.commit_log()

@@ -5,7 +5,6 @@ from collections.abc import Callable
 import pytest
 
 from broker.coordination.effects import Now
-from broker.groups import coordinator
 from broker.groups.classic import fencing, group
 from tests.broker.groups.group_walk import walk
 from wire.errors import ErrorCode
@@ -33,25 +32,25 @@ def without_fencing_of_instances(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def with_commits_of_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "commit_error", lambda *_: ErrorCode.NONE)
+    monkeypatch.setattr(group, "commit_error", lambda *_: ErrorCode.NONE)
 
 
 def with_answers_before_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    store = group.Group._store
+    store = group.ClassicGroup._store
 
     def early(self, assignments, committed, failed):
         store(self, assignments, committed, failed)
         committed(Now(0, 0))
 
-    monkeypatch.setattr(group.Group, "_store", early)
+    monkeypatch.setattr(group.ClassicGroup, "_store", early)
 
 
 def without_an_end_of_joining(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group.Group, "rebalance_due", lambda *_: None)
+    monkeypatch.setattr(group.ClassicGroup, "rebalance_due", lambda *_: None)
 
 
 def without_an_end_of_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group.Group, "session_due", lambda *_: None)
+    monkeypatch.setattr(group.ClassicGroup, "session_due", lambda *_: None)
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,7 @@ from broker.clock import SystemClock
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.shard import ShardContext
 from broker.groups.classic.member import Joining
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
@@ -86,7 +85,7 @@ class Driven:
 
     def commit(self, offset: int, *, group_id: str = "g"):
         asked = OffsetsToCommit(group_id, "", None, -1, {T0: CommittedOffset(offset)})
-        return self.shard.ask(group_id, lambda core, call, now: core.commit(call, asked, now))
+        return self.shard.ask(group_id, lambda core, call, now: core.offsets.commit(call, asked, now))
 
     def join(self, session_timeout_ms: int = 10_000):
         protocols = [JoinGroupRequestProtocol("range", b"")]
@@ -96,7 +95,7 @@ class Driven:
 
     @property
     def offset(self) -> int | None:
-        found = self.shard.core.offsets_of("g").get(T0)
+        found = self.shard.core.offsets.committed("g").get(T0)
         return None if found is None else found.offset
 
 
@@ -202,14 +201,14 @@ async def test_records_of_other_types_are_skipped():
 async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_batches_at_once(driven):
     offsets = {TopicPartition("t", partition): CommittedOffset(1, metadata="x" * 4000) for partition in range(400)}
     asked = OffsetsToCommit("g", "", None, -1, offsets)
-    answer = driven.shard.ask("g", lambda core, call, now: core.commit(call, asked, now))
+    answer = driven.shard.ask("g", lambda core, call, now: core.offsets.commit(call, asked, now))
     (buffer,) = driven.log.batches
     assert 4 == len(list(iterate_batches(buffer)))
     driven.log.commit()
     assert {ErrorCode.NONE} == set((await answer).values())
     again = driven.new_shard()
     await again.load()
-    assert 400 == len(again.core.offsets_of("g"))
+    assert 400 == len(again.core.offsets.committed("g"))
     again.resign()
 
 

@@ -5,8 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from broker.groups.coordinator import OffsetsToCommit
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.replication.fetched import visible_batches
 from broker.transactions.calls import (
     AddPartitions,
@@ -94,8 +93,8 @@ class Writer:
 
         async def attempt():
             core = self.node.groups.shard("g").core
-            found = core.offsets_of("g").get(T0)
-            return found and found.offset, T0 in core.unstable_partitions("g")
+            found = core.offsets.committed("g").get(T0)
+            return found and found.offset, T0 in core.offsets.unstable_partitions("g")
 
         return await retried(attempt)
 

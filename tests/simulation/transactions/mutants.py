@@ -7,7 +7,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from broker.calls.incoming import IncomingCalls
-from broker.groups.coordinator import GroupCoordinator
+from broker.groups.offset_store import OffsetStore
 from broker.groups.shard import GroupShard
 from broker.transactions import transitions
 from broker.transactions.coordinator import Timer, TransactionCoordinator
@@ -154,16 +154,16 @@ def open_producer_forgotten() -> Iterator[None]:
 
 @mutant("offsets take effect before their marker", "T5", kind=TRANSACTIONS)
 def pending_offsets_visible() -> Iterator[None]:
-    def take_effect(core: GroupCoordinator, group_id: str, _: int, offsets: Any) -> None:
-        core._set_offsets(core.groups[group_id], offsets)
+    def take_effect(store: OffsetStore, group_id: str, _: int, offsets: Any) -> None:
+        store._set_offsets(store._groups[group_id], offsets)
 
-    with patch.object(GroupCoordinator, "_hold", take_effect):
+    with patch.object(OffsetStore, "_hold", take_effect):
         yield
 
 
 @mutant("a new coordinator of groups drops pending offsets", "T5", kind=TRANSACTIONS)
 def pending_offsets_forgotten_after_failover() -> Iterator[None]:
-    with patch.object(GroupCoordinator, "load_pending", lambda *_: None):
+    with patch.object(OffsetStore, "load_pending", lambda *_: None):
         yield
 
 

@@ -1,0 +1,46 @@
+"""What readers see of a classic group. Pure; only `ClassicGroup` changes it."""
+
+from collections.abc import Collection
+
+from broker.groups.classic.consumer_protocol import decode_assignment, decode_topics
+from broker.groups.classic.member import NO_BYTES, Members
+from broker.groups.group import CONSUMER, Group, GroupState, GroupType
+from broker.groups.offsets import TopicPartition
+from wire.codec import DecodeError
+
+
+class ClassicFacts(Group):
+    """The protocol and the assignments are shown only while the group is stable.
+
+    The bytes of members are opaque to a coordinator, except those of consumers: their topics keep administrators from
+    deleting offsets in use (KIP-496).
+    """
+
+    type = GroupType.CLASSIC
+    members: Members
+    protocol_name: str | None = None
+    leader_id: str | None = None
+
+    @property
+    def assignor(self) -> str:
+        return (self.protocol_name or "") if self.state is GroupState.STABLE else ""
+
+    def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
+        try:
+            return decode_assignment(self.encode_member(member_id)[1]) if self.protocol_type == CONSUMER else ()
+        except DecodeError:
+            return ()
+
+    def encode_member(self, member_id: str) -> tuple[bytes, bytes]:
+        member = self.members.get(member_id)
+        if member is None or self.state is not GroupState.STABLE:
+            return NO_BYTES, NO_BYTES
+        return member.metadata_for(self.protocol_name), member.assignment
+
+    def topics_in_use(self) -> Collection[str] | None:
+        if self.protocol_type != CONSUMER or self.protocol_name is None:
+            return None
+        try:
+            return {topic for one in self.members for topic in decode_topics(one.metadata_for(self.protocol_name))}
+        except DecodeError:
+            return None

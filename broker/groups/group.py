@@ -1,0 +1,115 @@
+"""What all kinds of groups have in common: the interface through which listeners and the offset store see a group.
+
+Pure. A kind of group, such as `classic/`, is a subclass with its own protocol for members and its own records. With
+this interface it is listed, described and deleted through both listeners, shows its lag, and has offsets that expire.
+Listeners only read a group: they change it through `GroupHost`.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import ClassVar, Final, Protocol
+
+from broker.coordination.effects import LogRecord, Now
+from broker.groups.group_deadlines import Deadline
+from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
+from wire.errors import ErrorCode
+
+CONSUMER: Final = "consumer"
+"""The protocol type of groups whose members read topics."""
+
+
+class GroupType(StrEnum):
+    """The kinds of groups, as ListGroups names them."""
+
+    CLASSIC = "classic"
+
+
+class GroupState(StrEnum):
+    """Kafka's names. A group is EMPTY while it has no members, and DEAD while it is being deleted."""
+
+    EMPTY = "Empty"
+    PREPARING_REBALANCE = "PreparingRebalance"
+    COMPLETING_REBALANCE = "CompletingRebalance"
+    STABLE = "Stable"
+    DEAD = "Dead"
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class GroupMember:
+    """A member as administrators see it."""
+
+    member_id: str
+    instance_id: str | None
+    client_id: str
+    client_host: str
+    session_timeout_ms: int
+    rebalance_timeout_ms: int
+
+
+class GroupMembers(Protocol):
+    """The members of one group."""
+
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[GroupMember]: ...
+    def get(self, member_id: str) -> GroupMember | None: ...
+
+
+class Group(ABC):
+    """A group at its coordinator."""
+
+    type: ClassVar[GroupType]
+    members: GroupMembers
+
+    def __init__(self, group_id: str, *, wall_ms: int) -> None:
+        self.group_id = group_id
+        self.state = GroupState.EMPTY
+        self.state_since_ms = wall_ms
+        self.generation_id = 0
+        self.protocol_type: str | None = None
+        """None if the group never had members."""
+        self.offsets = GroupOffsets()
+        self.stored_count = 0
+        """How often the members were written; 0: the log has no record of them."""
+
+    @property
+    def can_be_removed(self) -> bool:
+        """Whether the group has no members, offsets or records."""
+        return self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
+
+    @property
+    @abstractmethod
+    def assignor(self) -> str:
+        """The name of the strategy that assigned the partitions; empty if none is in force."""
+
+    @abstractmethod
+    def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
+        """The partitions that the member reads; none if they or the member are unknown."""
+
+    @abstractmethod
+    def encode_member(self, member_id: str) -> tuple[bytes, bytes]:
+        """The metadata and the assignment of a current member, as DescribeGroups returns them."""
+
+    @abstractmethod
+    def topics_in_use(self) -> Collection[str] | None:
+        """The topics to which members are subscribed, whose offsets must stay; None if they are unknown."""
+
+    @abstractmethod
+    def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
+        """The error code for a sender that may not commit these offsets (fencing); NONE if it may."""
+
+    @abstractmethod
+    def renew_session(self, member_id: str, now: Now) -> None:
+        """Restart the member's session timeout: it has committed offsets, or the coordinator is new.
+
+        Has no effect if the member is unknown.
+        """
+
+    @abstractmethod
+    def on_deadline(self, deadline: Deadline, now: Now) -> None:
+        """Handle a deadline that this group has set, and that has passed."""
+
+    @abstractmethod
+    def tombstones(self) -> list[LogRecord]:
+        """The records that delete the group from the log, apart from its offsets."""

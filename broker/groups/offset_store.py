@@ -1,0 +1,348 @@
+"""The committed offsets of the groups in one partition of the offsets topic, whatever their kind.
+
+Pure; a part of `GroupCoordinator`, with whose `effects` it answers and writes. It also ends groups, since a group lasts
+as long as its offsets. Errors are Kafka's. Invariants:
+- committed offsets are what the log says below its high watermark, so a new coordinator has the same, and a commit
+  succeeds only then;
+- a commit by a former member or generation has no effect (fencing), so it can't move an offset back;
+- T5: offsets of a transaction are pending until its marker is below the high watermark;
+- a group without members, offsets and records is removed, so that clients can't fill the memory with names.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Final
+
+from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
+from broker.groups.group import CONSUMER, Group, GroupState
+from broker.groups.group_deadlines import Deadline
+from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
+from broker.groups.pending_records import PendingRecords
+from broker.groups.records import OffsetRecord, offset_record
+from broker.groups.topic_offsets import TopicOffsets
+from broker.producer import Producer
+from wire.errors import ErrorCode
+
+NO_OFFSETS: Final = GroupOffsets()
+
+
+class OffsetStore:
+    """Changes `Group.offsets` in the order of the log, and knows the changes that are still under way."""
+
+    def __init__(
+        self,
+        effects: Effects[Deadline],
+        settings: GroupSettings,
+        groups: dict[str, Group],
+        *,
+        new_group: Callable[[str, Now], Group],
+    ) -> None:
+        """`new_group` adds a group without members to `groups`, for offsets of an unknown one."""
+        self._effects = effects
+        self._settings = settings
+        self._groups = groups
+        self._new_group = new_group
+        self._uncommitted: dict[str, Counter[TopicPartition]] = {}
+        """By group: partitions whose offsets are in the log and not committed yet."""
+        self._pending: dict[str, PendingRecords[TopicPartition, CommittedOffset | None]] = {}
+        """By group: the offsets of open transactions."""
+        self._pending_groups: dict[int, dict[str, None]] = {}
+        """By producer id: the groups of its transaction."""
+        self._topic_offsets = TopicOffsets()
+
+    # ---- commits
+
+    def commit(self, call: Call, commit: OffsetsToCommit, now: Now, producer: Producer | None = None) -> None:
+        """Answer with an error code for each partition when the offsets are committed in the log.
+
+        With a `producer` they are pending until its transaction ends. GROUP_ID_NOT_FOUND: an unknown group has no
+        generation.
+        """
+        self._forget_deleted(commit.group_id)  # first: the log must not have the deletion after this commit
+        refusal = self._commit_error(commit, in_transaction=producer is not None)
+        if refusal is not ErrorCode.NONE:
+            self._effects.answer(call, dict.fromkeys(commit.offsets, refusal))
+            return
+        group = self._find_or_add(commit.group_id, now)
+        group.renew_session(commit.member_id, now)
+        limit = self._settings.offset_metadata_bytes_max
+        codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
+        accepted = {}
+        expires_at_ms = None if commit.retention_ms is None else now.wall_ms + commit.retention_ms
+        for partition, offset in commit.offsets.items():
+            if len(offset.metadata.encode()) > limit:
+                codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            else:
+                accepted[partition] = offset._replace(
+                    commit_timestamp_ms=now.wall_ms, expire_timestamp_ms=expires_at_ms
+                )
+        if not accepted:
+            self._effects.answer(call, codes)
+            self.remove_if_unused(group)
+            return
+        self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
+
+    def _answer_once(self, call: Call, codes: Codes) -> Callable[[ErrorCode], None]:
+        """Answer with `codes`; accepted partitions get the outcome of the write."""
+        answer = self._effects.once(call)
+
+        def ended(code: ErrorCode) -> None:
+            outcome = ErrorCode.INVALID_COMMIT_OFFSET_SIZE if code is ErrorCode.MESSAGE_TOO_LARGE else code
+            answer({partition: refused or outcome for partition, refused in codes.items()})
+
+        return ended
+
+    def _commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
+        group = self._groups.get(commit.group_id)
+        if group is None:
+            unknown = ErrorCode.ILLEGAL_GENERATION if in_transaction else ErrorCode.GROUP_ID_NOT_FOUND
+            return unknown if commit.generation_id >= 0 else ErrorCode.NONE
+        if group.state is GroupState.DEAD:
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        return group.commit_error(commit, in_transaction=in_transaction)
+
+    def _write_offsets(
+        self,
+        group: Group,
+        offsets: Mapping[TopicPartition, CommittedOffset | None],
+        *,
+        answer: Callable[[ErrorCode], None],
+        more: Iterable[LogRecord] = (),
+        producer: Producer | None = None,
+    ) -> None:
+        """Write offsets to the log and, once committed there, to the group; None deletes."""
+        kept = [partition for partition, offset in offsets.items() if offset is not None]
+
+        def appended() -> None:
+            if kept:
+                self._uncommitted.setdefault(group.group_id, Counter()).update(kept)
+                for topic in {one.topic for one in kept}:
+                    self._topic_offsets.add(topic, group.group_id)
+
+        def committed(now: Now) -> None:
+            self._end_commits(group.group_id, kept)
+            present = self._find_or_add(group.group_id, now)
+            if producer is None:
+                self._supersede_pending(group.group_id, offsets)
+                self._set_offsets(present, offsets)
+            else:
+                self._hold(group.group_id, producer.producer_id, offsets)
+            answer(ErrorCode.NONE)
+            self.remove_if_unused(present)
+
+        def failed(code: ErrorCode, _: Now) -> None:
+            answer(code)
+            self.remove_if_unused(group)
+
+        records = [offset_record(group.group_id, partition, offset) for partition, offset in offsets.items()]
+        self._effects.writes.append(Write([*records, *more], committed, failed, appended, producer))
+
+    def _set_offsets(self, group: Group, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
+        """Take over committed offsets from the log; None: deleted."""
+        for partition, offset in offsets.items():
+            if offset is None:
+                group.offsets.forget(partition)
+            else:
+                group.offsets.commit(partition, offset)
+        self._index_topics(group, offsets)
+
+    def _index_topics(self, group: Group, changed: Iterable[TopicPartition]) -> None:
+        under_way = {one.topic for one in self.changing_partitions(group.group_id)}
+        for topic in {partition.topic for partition in changed}:
+            if topic in group.offsets.by_topic:
+                self._topic_offsets.add(topic, group.group_id)
+            elif topic not in under_way:
+                self._topic_offsets.remove(topic, group.group_id)
+
+    def _end_commits(self, group_id: str, partitions: list[TopicPartition]) -> None:
+        if partitions:
+            self._uncommitted[group_id] -= Counter(partitions)
+            if not self._uncommitted[group_id]:
+                del self._uncommitted[group_id]
+
+    def committed(self, group_id: str) -> GroupOffsets:
+        """The committed offsets of the group, without deleted topics; empty for an unknown group."""
+        self._forget_deleted(group_id)
+        group = self._groups.get(group_id)
+        return NO_OFFSETS if group is None else group.offsets
+
+    def changing_partitions(self, group_id: str) -> Collection[TopicPartition]:
+        """The partitions whose offsets may change without another request: by a commit under way, or a transaction."""
+        uncommitted, pending = self._uncommitted.get(group_id, ()), self.unstable_partitions(group_id)
+        return dict.fromkeys([*uncommitted, *pending]) if pending else uncommitted
+
+    def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
+        """The committed offsets of those partitions that are not among `changing_partitions`."""
+        offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
+        return {one: offsets.get(one) for one in partitions if one not in changing}
+
+    # ---- transactions
+
+    def unstable_partitions(self, group_id: str) -> Collection[TopicPartition]:
+        """The partitions with offsets in open transactions: a consumer that starts there must wait (KIP-447)."""
+        pending = self._pending.get(group_id)
+        return () if pending is None else pending.keys
+
+    def _hold(self, group_id: str, producer_id: int, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
+        self._pending.setdefault(group_id, PendingRecords()).add(producer_id, offsets)
+        self._pending_groups.setdefault(producer_id, {})[group_id] = None
+
+    def _supersede_pending(self, group_id: str, partitions: Iterable[TopicPartition]) -> None:
+        if (pending := self._pending.get(group_id)) is not None:
+            pending.supersede(partitions)
+            if not pending.keys:
+                del self._pending[group_id]
+
+    def end_transaction(self, producer_id: int, *, commits: bool) -> None:
+        """The producer's marker is below the high watermark."""
+        for group_id in self._pending_groups.pop(producer_id, ()):
+            self._forget_deleted(group_id)
+            if (pending := self._pending.get(group_id)) is None:
+                continue
+            group, partitions = self._groups[group_id], list(pending.keys)
+            self._set_offsets(group, pending.end(producer_id, commits=commits))
+            self._index_topics(group, partitions)
+            if not pending.keys:
+                del self._pending[group_id]
+            self.remove_if_unused(group)
+
+    # ---- administration
+
+    def delete_offsets(self, call: Call, group_id: str, partitions: Iterable[TopicPartition]) -> None:
+        """Answer with an error code for each partition, or with one for the whole group."""
+        group = self.existing_group(group_id)
+        if group is None:
+            self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
+            return
+        if group.state is not GroupState.EMPTY and group.protocol_type != CONSUMER:
+            self._effects.answer(call, ErrorCode.NON_EMPTY_GROUP)
+            return
+        in_use = _topics_in_use(group)
+        codes = {}
+        for one in partitions:
+            is_free = in_use is not None and one.topic not in in_use
+            codes[one] = ErrorCode.NONE if is_free else ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+        pending = self.unstable_partitions(group_id)
+        deleted = [one for one, code in codes.items() if not code and (group.offsets.get(one) or one in pending)]
+        if deleted:
+            self._write_offsets(group, dict.fromkeys(deleted), answer=self._answer_once(call, codes))
+        else:
+            self._effects.answer(call, codes)
+
+    def delete_group(self, call: Call, group_id: str) -> None:
+        """Answer with an error code when the deletion is in the log."""
+        group = self.existing_group(group_id)
+        if group is None:
+            self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
+        elif group.state is not GroupState.EMPTY:
+            self._effects.answer(call, ErrorCode.NON_EMPTY_GROUP)
+        else:
+            offsets = [*(one for one, _ in group.offsets), *self.unstable_partitions(group_id)]
+            self._delete(group, offsets, self._effects.once(call))
+
+    def _delete(self, group: Group, offsets: Iterable[TopicPartition], answer: Callable[[ErrorCode], None]) -> None:
+        """Delete the group with these offsets; it can't be used meanwhile."""
+        group.state = GroupState.DEAD
+        stored_count = group.stored_count
+
+        def ended(code: ErrorCode) -> None:
+            if group.state is GroupState.DEAD:
+                group.state = GroupState.EMPTY
+            if code is ErrorCode.NONE and group.stored_count == stored_count:
+                group.stored_count = 0
+            answer(code)
+
+        self._write_offsets(group, dict.fromkeys(offsets), answer=ended, more=group.tombstones())
+
+    def existing_group(self, group_id: str) -> Group | None:
+        """The group, unless it is unknown or being deleted."""
+        self._forget_deleted(group_id)
+        group = self._groups.get(group_id)
+        return None if group is None or group.state is GroupState.DEAD else group
+
+    def remove_if_unused(self, group: Group) -> None:
+        """Forget a group of which nothing is left, unless offsets of it are being written."""
+        can_be_removed = group.can_be_removed and not self.changing_partitions(group.group_id)
+        if can_be_removed and self._groups.get(group.group_id) is group:
+            del self._groups[group.group_id]
+
+    # ---- expiry, and deleted topics
+
+    def expire(self, group_ids: Iterable[str], now: Now) -> None:
+        """Delete expired offsets of these groups, and groups without content.
+
+        Offsets that are being committed stay: the log would have the deletion after the commit.
+        """
+        for group in filter(None, map(self.existing_group, group_ids)):
+            under_way = self.changing_partitions(group.group_id)
+            is_managed = group.protocol_type is not None and group.state is GroupState.EMPTY
+            expired = group.offsets.expired_partitions(
+                wall_ms=now.wall_ms,
+                retention_ms=self._settings.offsets_retention_ms,
+                idle_since_ms=group.state_since_ms if is_managed else None,
+                in_use=_topics_in_use(group),
+            )
+            self._delete_unused(group, [one for one in expired if one not in under_way])
+        self._effects.merge_writes()
+
+    def forget_topics(self, names: Iterable[str]) -> None:
+        """Delete the offsets of deleted topics, so that new topics of the same name don't get them (S17).
+
+        Includes offsets that are being committed: the log has the deletion after them. `forget_deleted` does the work.
+        """
+        self._topic_offsets.delete(names)
+
+    def forget_deleted(self, groups_max: int) -> bool:
+        """Delete the offsets of deleted topics in up to `groups_max` groups; returns False when none is left.
+
+        A request for a group does the same for that group first.
+        """
+        group_ids = self._topic_offsets.groups_with_deleted(groups_max)
+        for group_id in group_ids:
+            self._forget_deleted(group_id)
+        self._effects.merge_writes()
+        return bool(group_ids)
+
+    def _forget_deleted(self, group_id: str) -> None:
+        names = self._topic_offsets.take_deleted(group_id)
+        group = self.existing_group(group_id) if names else None
+        if group is not None:
+            under_way = (one for one in self.changing_partitions(group_id) if one.topic in names)
+            offsets = list(dict.fromkeys([*group.offsets.of_topics(names), *under_way]))
+            self._delete_unused(group, offsets)
+            self._supersede_pending(group_id, offsets)
+            for partition in offsets:
+                group.offsets.forget(partition)  # a new topic's consumers must not read it before the write
+
+    def _delete_unused(self, group: Group, offsets: list[TopicPartition]) -> None:
+        has_all = {one for one, _ in group.offsets} <= set(offsets)
+        if has_all and group.state is GroupState.EMPTY and (offsets or group.stored_count):
+            self._delete(group, offsets, lambda _: None)
+        elif offsets:
+            self._write_offsets(group, dict.fromkeys(offsets), answer=lambda _: None)
+
+    # ---- the log
+
+    def load(self, record: OffsetRecord, now: Now) -> None:
+        """Load one committed offset, before any request."""
+        group = self._find_or_add(record.group_id, now)
+        self._set_offsets(group, {record.partition: record.committed})
+        self.remove_if_unused(group)
+
+    def load_pending(self, record: OffsetRecord, producer_id: int, now: Now) -> None:
+        """Load an offset of a transaction that is open at the end of the log."""
+        self._find_or_add(record.group_id, now)
+        self._topic_offsets.add(record.partition.topic, record.group_id)
+        self._hold(record.group_id, producer_id, {record.partition: record.committed})
+
+    def on_loaded(self, *, topics: Mapping[str, object]) -> None:
+        """Delete the offsets of topics that no longer exist, after the log is loaded."""
+        self.forget_topics([topic for topic in self._topic_offsets.topics if topic not in topics])
+
+    def _find_or_add(self, group_id: str, now: Now) -> Group:
+        return self._groups.get(group_id) or self._new_group(group_id, now)
+
+
+def _topics_in_use(group: Group) -> Collection[str] | None:
+    return () if group.state is GroupState.EMPTY else group.topics_in_use()

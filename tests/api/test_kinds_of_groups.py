@@ -1,0 +1,136 @@
+"""A new kind of group needs only to be a `Group`: both listeners then list, describe and delete it."""
+
+from contextlib import closing
+from enum import StrEnum
+
+import pytest
+
+from broker.coordination.effects import LogRecord
+from broker.groups.group import Group, GroupMember, GroupState
+from broker.groups.group_deadlines import Deadline, Event
+from broker.groups.offsets import TopicPartition
+from tests.api.http.real_groups import C, group_cluster
+from tests.api.kafka.group_requests import commit, joining
+from tests.api.kafka.raw_client import RawClient
+from tests.waiting import until
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.delete_groups import DeleteGroupsRequest
+from wire.messages.describe_groups import DescribedGroupMember, DescribeGroupsRequest
+from wire.messages.heartbeat import HeartbeatRequest
+from wire.messages.list_groups import ListedGroup, ListGroupsRequest
+from wire.record_batch import iterate_batches
+
+GROUPS = f"{C}/consumer-groups"
+KEY = b"\x7f\x00a key of its own"
+WORKER = GroupMember(
+    member_id="w", instance_id=None, client_id="c", client_host="/h", session_timeout_ms=1, rebalance_timeout_ms=1
+)
+
+
+class Workers(list):
+    def get(self, member_id):
+        return next((one for one in self if one.member_id == member_id), None)
+
+
+class Queue(Group):
+    """One worker reads partition 0 of `t`, until a deadline passes."""
+
+    type = StrEnum("Type", "QUEUE").QUEUE
+    assignor = "simple"
+
+    def __init__(self, group_id):
+        super().__init__(group_id, wall_ms=0)
+        self.members, self.state, self.protocol_type = Workers([WORKER]), GroupState.STABLE, "consumer"
+        self.stored_count = 1
+
+    def assignment_of(self, _):
+        return [TopicPartition("t", 0)]
+
+    def encode_member(self, _):
+        return b"wants", b"has"
+
+    def topics_in_use(self):
+        return {"t"}
+
+    def commit_error(self, commit, **_):
+        return ErrorCode.NONE if self.members.get(commit.member_id) else ErrorCode.ILLEGAL_GENERATION
+
+    def renew_session(self, *_):
+        pass
+
+    def on_deadline(self, *_):
+        self.members, self.state = Workers(), GroupState.EMPTY
+
+    def tombstones(self):
+        return [LogRecord(KEY, None)]
+
+
+@pytest.fixture
+async def api(tmp_path, monkeypatch):
+    """The queue `g` has read one of three records, beside the classic group `old`."""
+    monkeypatch.setattr("tests.api.http.declared_answers.difference", lambda *_: None)  # GroupType lacks this kind
+    async with group_cluster(tmp_path, size=1) as made:
+        await made.ready("t", 1)
+        await made.produce("t", 0, "a", "b", "c")
+        await made.commit("old", {("t", 0): 0})
+        with closing(await RawClient.connect(made.cluster.nodes[0].clients.port)) as made.kafka:
+            await made("GET", GROUPS)  # waits until all shards are loaded
+            made.shard = made.cluster.running_nodes[0].groups.shard("g")
+            made.shard.core.groups["g"] = Queue("g")
+            assert ErrorCode.NONE == await commit(made.kafka, 1, member="w", generation=0)
+            yield made
+
+
+async def end_session(api):
+    api.shard.execute(lambda core, now: core.effects.deadlines.set(Deadline(Event.SESSION, "g"), now.monotonic_ms))
+    await until(lambda: not api.shard.groups["g"].members)
+
+
+def is_deleted(api):
+    """Also in the log, by the tombstones of its own kind."""
+    *_, last = iterate_batches(api.shard.replica.fetch_now(0, max_bytes=1 << 20).slice.data)
+    return "g" not in api.shard.groups and (KEY, None) in [(one.key, one.value) for one in last.records()]
+
+
+async def test_over_http(api):
+    async def fields(path, *names):
+        body = (await api("GET", f"{GROUPS}{path}")).body
+        return [tuple(one[name] for name in names) for one in body.get("data", [body])]
+
+    assert [("g", "QUEUE"), ("old", "CLASSIC")] == await fields("", "consumer_group_id", "type")
+    assert [("STABLE", "simple", 1)] == await fields("/g", "state", "partition_assignor", "members_count")
+    assert [("w", "c")] == await fields("/g/consumers", "consumer_id", "client_id")
+    assert [("t", 0)] == await fields("/g/consumers/w/assignments", "topic_name", "partition_id")
+    assert [("w", 2)] == await fields("/g/lags", "consumer_id", "lag")
+    in_use = {"partitions": [{"topic_name": "t", "partition_id": 0}]}
+    assert 409 == (await api("POST", f"{GROUPS}/g/offsets:delete", json=in_use)).status
+    assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
+    await end_session(api)
+    assert 204 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert is_deleted(api)
+
+
+async def test_over_kafka(api):
+    async def listed(*types):
+        return (await api.kafka.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=list(types)))).groups
+
+    async def delete():
+        return (await api.kafka.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"]))).results[0].error_code
+
+    assert {"g", "old"} == {one.group_id for one in await listed()}
+    assert [ListedGroup("g", "consumer", "Stable", "queue")] == await listed("Queue")
+    [group] = (await api.kafka.ask(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(["g"]))).groups
+    assert ("Stable", "simple") == (group.group_state, group.protocol_data)
+    assert [DescribedGroupMember("w", None, "c", "/h", b"wants", b"has")] == group.members
+    assert ErrorCode.ILLEGAL_GENERATION == await commit(api.kafka, 2, member="former", generation=0)
+    assert ErrorCode.NON_EMPTY_GROUP == await delete()
+    await end_session(api)
+    assert ErrorCode.NONE == await delete()
+    assert is_deleted(api)
+
+
+async def test_a_classic_member_cannot_take_part(api):
+    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == (await api.kafka.ask(ApiKey.JOIN_GROUP, joining())).error_code
+    beat = await api.kafka.ask(ApiKey.HEARTBEAT, HeartbeatRequest("g", 0, "w"))
+    assert ErrorCode.UNKNOWN_MEMBER_ID == beat.error_code
