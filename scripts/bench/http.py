@@ -1,18 +1,23 @@
-"""HTTP produce and fetch on one node: records a second, and the broker's CPU time for a million of them.
+"""HTTP produce and fetch: the CPU time of a small request, and of a million records in large batches.
 
 Run it as a module, `python -m scripts.bench.http`: as a file it would stand in for Python's own `http`.
 
-Batches of 1,000 records of 100 bytes, encoded beforehand; each case runs for `--seconds` with `--connections` requests
-in flight from one client process. Wall-clock rates depend on the machine's neighbours; `cpu_s_per_million` (the
-broker's user and system time) and its inverse, records per CPU-second, hardly do.
+Small requests have records of 100 bytes and come from wrk, on 64 connections. `cpu_us` is the user and system time of
+all nodes for one request. `to_bare` is its ratio to a bare aiohttp handler that takes turns with them.
+
+The row `batches` is a table of its own: batches of 1,000 records of 100 bytes on one node, encoded beforehand. Each
+case runs for `--seconds` with `--connections` requests in flight from one client process. Wall-clock rates depend on
+the machine's neighbours; `cpu_s_per_million` and its inverse, records per CPU-second, hardly do.
 """
 
 import base64
 import json
 import time
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
+from scripts.bench import small_requests
 from scripts.bench.nodes import Cluster, Node, cluster
 from scripts.bench.raw_http import (
     RECORD_BATCH,
@@ -27,6 +32,7 @@ from scripts.bench.raw_http import (
 from scripts.bench.report import bound, parser, show
 from wire.record_batch import build_batch
 
+BATCHES: Final = "batches"
 RECORDS_PER_BATCH: Final = 1000
 RECORD_BYTES: Final = 100
 WARM_UP_REQUESTS: Final = 30
@@ -210,15 +216,28 @@ def run(made: Cluster, *, connections: int, seconds: float) -> list[dict[str, ob
 
 def main() -> None:
     options = parser(__doc__)
-    options.add_argument("--seconds", type=float, default=4, help="for each case (default: 4)")
-    options.add_argument("--connections", type=int, default=4, help="requests in flight (default: 4)")
+    known = [*small_requests.ROWS, BATCHES]
+    options.add_argument("--rows", help=f"some of {', '.join(known)}, with commas (default: all)")
+    options.add_argument("--rounds", type=int, default=7, help="of each small request; the median counts (default: 7)")
+    options.add_argument("--against", metavar="PATH", type=Path, help="send small requests to that checkout too")
+    options.add_argument("--seconds", type=float, default=2, help="for each case of batches (default: 2)")
+    options.add_argument("--connections", type=int, default=4, help="batches in flight (default: 4)")
     chosen = options.parse_args()
-    with cluster(1, directory=chosen.directory) as made:
-        rows = run(made, connections=chosen.connections, seconds=min(chosen.seconds, 60))
-    title = (
-        f"HTTP, one node, batches of {RECORDS_PER_BATCH} x {RECORD_BYTES} B, {chosen.connections} requests in flight"
-    )
-    show(title, rows, as_json=chosen.json)
+    names = list(dict.fromkeys(chosen.rows.split(","))) if chosen.rows else known
+    if unknown := [name for name in names if name not in known]:
+        options.error(f"there is no row {unknown[0]!r}: choose from {', '.join(known)}")
+    if chosen.against and not (chosen.against / ".venv/bin/kraft").is_file():
+        options.error(f"{chosen.against} has no .venv/bin/kraft: run scripts/build there")
+    if small := [name for name in names if name != BATCHES]:
+        rows = small_requests.measure(
+            small, against=chosen.against, directory=chosen.directory, rounds=max(chosen.rounds, 1)
+        )
+        show(f"HTTP, small requests, {small_requests.CONNECTIONS} connections", rows, as_json=chosen.json)
+    if BATCHES in names:
+        with cluster(1, directory=chosen.directory) as made:
+            rows = run(made, connections=chosen.connections, seconds=min(chosen.seconds, 60))
+        title = f"HTTP, one node, batches of {RECORDS_PER_BATCH} x {RECORD_BYTES} B, {chosen.connections} in flight"
+        show(title, rows, as_json=chosen.json)
 
 
 if __name__ == "__main__":

@@ -39,9 +39,8 @@ class Node:
         return Connection("127.0.0.1", self.port)
 
     def cpu_seconds(self) -> float:
-        """User and system time of the process."""
-        fields = Path(f"/proc/{self.pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
+        """User and system time of the process, from the clock that `clock_getcpuclockid(3)` names on Linux."""
+        return time.clock_gettime(~self.pid << 3 | 2)
 
     def rss_bytes(self) -> int:
         return int(Path(f"/proc/{self.pid}/statm").read_text(encoding="utf-8").split()[1]) * PAGE_BYTES
