@@ -19,6 +19,7 @@ from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from logstore.log_answers import LogSlice, OffsetOutOfRangeError
+from metadata.integers import MAX_INT32
 
 if TYPE_CHECKING:
     from api.http.routing.context import Context
@@ -65,6 +66,8 @@ class FetchQuery(NamedTuple):
     min_bytes: int
     timeout_ms: int
     isolation: Isolation
+    max_records: int = MAX_INT32
+    """The read may end with the batch that completes so many visible records from the position on."""
 
     @property
     def committed_only(self) -> bool:

@@ -97,7 +97,8 @@ def fetch_query_of(query: ReadQuery, settings: HttpSettings) -> FetchQuery:
     timeout_ms = query.timeout if max_bytes else 0
     if offset is None and timestamp_ms is None:
         offset = EARLIEST
-    return FetchQuery(offset, timestamp_ms, max_bytes, min(query.min_bytes, max_bytes), timeout_ms, query.isolation)
+    min_bytes, max_records = min(query.min_bytes, max_bytes), query.max_records or MAX_INT32
+    return FetchQuery(offset, timestamp_ms, max_bytes, min_bytes, timeout_ms, query.isolation, max_records)
 
 
 def parse_offset(text: str | None) -> int | str | None:
