@@ -6,21 +6,17 @@ protocol, and `offsets` those of committed offsets. Errors are Kafka's. Invarian
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Effects, Now
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
-from broker.groups.group import Group, GroupState
+from broker.groups.group import Deadline, Group, GroupState
 from broker.groups.offset_store import OffsetStore
 from broker.groups.records import GroupRecord, OffsetRecord
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-
-if TYPE_CHECKING:
-    from broker.groups.group_deadlines import Deadline
 
 
 class GroupCoordinator:

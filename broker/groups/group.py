@@ -8,11 +8,10 @@ Listeners only read a group: they change it through `GroupHost`.
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from enum import StrEnum
-from typing import ClassVar, Final, Protocol
+from enum import Enum, StrEnum
+from typing import ClassVar, Final, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
-from broker.groups.group_deadlines import Deadline
 from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
 from wire.errors import ErrorCode
 
@@ -34,6 +33,21 @@ class GroupState(StrEnum):
     COMPLETING_REBALANCE = "CompletingRebalance"
     STABLE = "Stable"
     DEAD = "Dead"
+
+
+class Event(Enum):
+    """What a deadline is for."""
+
+    SESSION = "a member sent nothing for its session timeout"
+    PENDING_JOIN = "a member did not join with the id that it was assigned"
+    REBALANCE = "the time to join is over"
+    SYNC = "the time to fetch assignments is over"
+
+
+class Deadline(NamedTuple):
+    event: Event
+    group_id: str
+    member_id: str = ""
 
 
 @dataclass(eq=False, slots=True, kw_only=True)

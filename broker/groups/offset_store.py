@@ -15,8 +15,7 @@ from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.groups.group import CONSUMER, Group, GroupState
-from broker.groups.group_deadlines import Deadline
+from broker.groups.group import CONSUMER, Deadline, Group, GroupState
 from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record
@@ -74,8 +73,8 @@ class OffsetStore:
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
-                accepted[partition] = offset._replace(
-                    commit_timestamp_ms=now.wall_ms, expire_timestamp_ms=expires_at_ms
+                accepted[partition] = CommittedOffset(
+                    offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms
                 )
         if not accepted:
             self._effects.answer(call, codes)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
@@ -17,9 +17,6 @@ from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
-
-if TYPE_CHECKING:
-    from broker.groups.group import Group
 
 FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
@@ -50,8 +47,7 @@ class GroupShard(Shard[GroupCoordinator]):
         super().__init__(
             replica, GroupCoordinator(settings), context, write_timeout_ms=settings.offsets_commit_timeout_ms
         )
-        self.groups: Mapping[str, Group] = self.core.groups
-        self.offsets = self.core.offsets
+        self.groups, self.offsets = self.core.groups, self.core.offsets
         """For readers that stay with one leader epoch; changes go through `GroupHost`."""
         self._topics = topics
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
@@ -139,11 +135,8 @@ class GroupShard(Shard[GroupCoordinator]):
 
     async def forget_deleted(self) -> None:
         """Delete offsets of deleted topics, a few groups at a time. Raises as `wait_until_written`."""
-
-        def step(*_: object) -> bool:
-            return self.offsets.forget_deleted(FORGETTING_AT_ONCE)
-
-        while self.leads and self.is_loaded and self.execute(step):
+        forget = self.offsets.forget_deleted
+        while self.leads and self.is_loaded and self.execute(lambda *_: forget(FORGETTING_AT_ONCE)):
             await self.wait_until_written()
 
     def _cancel_call(self, group_id: str, call: Call, /) -> None:

@@ -6,8 +6,7 @@ from enum import StrEnum
 import pytest
 
 from broker.coordination.effects import LogRecord
-from broker.groups.group import Group, GroupMember, GroupState
-from broker.groups.group_deadlines import Deadline, Event
+from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState
 from broker.groups.offsets import TopicPartition
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.group_requests import commit, joining

@@ -7,6 +7,7 @@ gives up its partitions. So it can't commit offsets for partitions that another 
 from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.member import Member
 from broker.groups.group import GroupState
+from broker.groups.offsets import OffsetsToCommit
 from wire.errors import ErrorCode
 
 
@@ -32,31 +33,18 @@ def find_current_member(
     return member, ErrorCode.NONE
 
 
-def commit_error(group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
-    """The error code for a commit by this member; NONE if it is allowed.
+def commit_error(group: ClassicFacts, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
+    """The error code for the sender of a commit; NONE if it may commit.
 
     Consumers that assign partitions themselves, and administrators, commit without member and generation (-1): allowed
-    only while the group has no members.
+    only while the group has no members. Producers from before KIP-447 name no member either, but their transactional
+    id fences them. A producer can't take part in a rebalance, so it never gets REBALANCE_IN_PROGRESS.
     """
-    is_empty = group.state is GroupState.EMPTY
-    if generation_id < 0 and is_empty:
+    if commit.generation_id < 0 and group.state is GroupState.EMPTY:
         return ErrorCode.NONE
-    if generation_id < 0 and not member_id and instance_id is None:
-        return ErrorCode.UNKNOWN_MEMBER_ID
-    _, refusal = find_current_member(group, member_id, instance_id, generation_id)
-    if refusal is ErrorCode.NONE and group.state is GroupState.COMPLETING_REBALANCE:
+    if commit.generation_id < 0 and not commit.member_id and commit.instance_id is None:
+        return ErrorCode.NONE if in_transaction else ErrorCode.UNKNOWN_MEMBER_ID
+    _, refusal = find_current_member(group, commit.member_id, commit.instance_id, commit.generation_id)
+    if refusal is ErrorCode.NONE and group.state is GroupState.COMPLETING_REBALANCE and not in_transaction:
         return ErrorCode.REBALANCE_IN_PROGRESS  # the member does not know its new assignment yet
     return refusal
-
-
-def transactional_commit_error(
-    group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int
-) -> ErrorCode:
-    """As `commit_error`, for offsets in a transaction.
-
-    Producers from before KIP-447 name no member, and their transactional id fences them. A producer can't take part in
-    a rebalance, so it never gets REBALANCE_IN_PROGRESS.
-    """
-    if generation_id < 0 and (group.state is GroupState.EMPTY or (not member_id and instance_id is None)):
-        return ErrorCode.NONE
-    return find_current_member(group, member_id, instance_id, generation_id)[1]

@@ -15,13 +15,12 @@ from collections.abc import Mapping
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Committed, Effects, Failed, LogRecord, Now, Write
 from broker.groups.classic.facts import ClassicFacts
-from broker.groups.classic.fencing import commit_error, find_current_member, find_member, transactional_commit_error
+from broker.groups.classic.fencing import commit_error, find_current_member, find_member
 from broker.groups.classic.gathering import Gathering
 from broker.groups.classic.group_answers import join_response, rejoin_response, sync_response
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
-from broker.groups.group import GroupState
-from broker.groups.group_deadlines import Deadline, Event
+from broker.groups.group import Deadline, Event, GroupState
 from broker.groups.offsets import OffsetsToCommit
 from broker.groups.records import GroupMetadataValue, group_record
 from wire.errors import ErrorCode
@@ -51,8 +50,7 @@ class ClassicGroup(ClassicFacts):
         return not self._pending and super().can_be_removed
 
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
-        check = transactional_commit_error if in_transaction else commit_error
-        return check(self, commit.member_id, commit.instance_id, commit.generation_id)
+        return commit_error(self, commit, in_transaction=in_transaction)
 
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
         match deadline.event:
@@ -307,13 +305,9 @@ class ClassicGroup(ClassicFacts):
     def _sync_error(self, request: SyncGroupRequest) -> ErrorCode:
         if self.state is GroupState.PREPARING_REBALANCE:
             return ErrorCode.REBALANCE_IN_PROGRESS
-        protocol = (request.protocol_type, request.protocol_name)
-        if any(ours != theirs for ours, theirs in zip(self._protocol(), protocol, strict=True) if theirs is not None):
-            return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        return ErrorCode.NONE
-
-    def _protocol(self) -> tuple[str | None, str | None]:
-        return self.protocol_type, self.protocol_name
+        is_same_type = request.protocol_type in (None, self.protocol_type)
+        is_same = is_same_type and request.protocol_name in (None, self.protocol_name)
+        return ErrorCode.NONE if is_same else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
     def _store_assignments(self, assignments: Mapping[str, bytes]) -> None:
         generation_id = self._storing = self.generation_id

@@ -1,5 +1,7 @@
 """The answers to the members of a classic group. Pure; decides nothing."""
 
+from msgspec.structs import replace
+
 from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.member import Joining, Member
 from wire.identifiers import NO_MEMBER
@@ -25,17 +27,10 @@ def rejoin_response(group: ClassicFacts, member: Member, joining: Joining, old_l
     A leader learns that it need not assign partitions (KIP-814). An older client could not understand that: it gets its
     old id as the leader's, so that it acts as a follower.
     """
-    is_leader = member.member_id == group.leader_id
-    may_skip = joining.may_skip_assignment
-    return JoinGroupResponse(
-        generation_id=group.generation_id,
-        protocol_type=group.protocol_type,
-        protocol_name=group.protocol_name,
-        leader=(group.leader_id if may_skip else old_leader) or NO_MEMBER,
-        skip_assignment=is_leader and may_skip,
-        member_id=member.member_id,
-        members=_all_members(group) if is_leader and may_skip else [],
-    )
+    response = join_response(group, member)
+    if joining.may_skip_assignment:
+        return replace(response, skip_assignment=member.member_id == group.leader_id)
+    return replace(response, leader=old_leader or NO_MEMBER, members=[])
 
 
 def sync_response(group: ClassicFacts, member: Member) -> SyncGroupResponse:

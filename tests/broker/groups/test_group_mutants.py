@@ -32,7 +32,7 @@ def without_fencing_of_instances(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def with_commits_of_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group, "commit_error", lambda *_: ErrorCode.NONE)
+    monkeypatch.setattr(group, "commit_error", lambda *_, **__: ErrorCode.NONE)
 
 
 def with_answers_before_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
