@@ -19,6 +19,7 @@ from api.kafka.leaders import reachable_leader
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
+from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin, gather
 from metadata.image import Endpoint, Image, Partition, Topic
 from metadata.requests import CreateTopicRequest
@@ -41,9 +42,7 @@ IDS_SINCE: Final = 12
 Failures = Mapping[str, ErrorCode]
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: MetadataRequest
-) -> MetadataResponse | asyncio.Future[MetadataResponse]:
+def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> NowOrLater[MetadataResponse]:
     context = caller.listener.context
     if context.settings.creates_topics and request.allow_auto_topic_creation and request.topics:
         missing = {

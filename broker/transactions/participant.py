@@ -13,7 +13,7 @@ from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
 from broker.groups.offsets import ChangeResult, Codes, OffsetsToCommit
-from broker.now_or_later import result_of
+from broker.now_or_later import NowOrLater, result_of
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import Replica
@@ -114,7 +114,7 @@ class Participant:
         outcomes = [self._write_marker(asked, partition) for partition in asked.partitions]
         return [await result_of(outcome) for outcome in outcomes]
 
-    def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> ErrorCode | asyncio.Future[ErrorCode]:
+    def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> NowOrLater[ErrorCode]:
         marker = asked.marker
         try:
             replica = self._context.replica(partition.topic_id, partition.partition)

@@ -1,8 +1,6 @@
 """One consumer group of v3: describe it, its members and their assignments; delete it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from aiohttp import web
 
 from api.http.groups.group_resources import (
     ConsumerDataList,
@@ -21,14 +19,10 @@ from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.paths import path_text
 from api.http.routing.resources import Links
 from broker.access.audit import REQUESTER
+from broker.groups.group import Group, GroupMember
+from broker.groups.offsets import TopicPartition
 from broker.now_or_later import result_of
 from wire.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from aiohttp import web
-
-    from broker.groups.group import Group, GroupMember
-    from broker.groups.offsets import TopicPartition
 
 
 class ConsumerAssignmentData(Resource, tag="KafkaConsumerAssignment"):

@@ -4,10 +4,11 @@ Lag is the number of readable offsets after the committed one, at least 0; null 
 does not answer. Covers partitions with a committed offset and those that a member reads, except of deleted topics.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from itertools import starmap
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+from aiohttp import web
 
 from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
@@ -16,21 +17,14 @@ from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
-from broker.groups.offsets import TopicPartition
+from broker.groups.group import Group, GroupMember
+from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from aiohttp import web
-
-    from api.http.routing.context import Context
-    from broker.groups.group import Group, GroupMember
-    from broker.groups.offsets import CommittedOffset
 
 
 class ConsumerLagData(Resource, tag="KafkaConsumerLag"):

@@ -5,13 +5,12 @@ incomplete list: while a partition of the offsets topic has no leader, or a coor
 answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from operator import attrgetter
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import msgspec
+from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.rights import client_rights
@@ -20,7 +19,7 @@ from api.http.protocol.errors import RETRIABLE, ApiError, StaleRouteError
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.long_lists import list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.routing.context import context_of
+from api.http.routing.context import Context, context_of
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
@@ -29,15 +28,9 @@ from broker.groups.group import GroupState
 from broker.groups.host import OFFSETS_TOPIC
 from broker.steps import collect, keep, sort
 from metadata.access.acls import ResourceType
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import OPERATIONS_METADATA_VERSION, Broker
 from metadata.integers import MAX_INT32
 from wire.errors import RefusedError
-
-if TYPE_CHECKING:
-    from aiohttp import web
-
-    from api.http.routing.context import Context
-    from metadata.image import Broker
 
 
 class GroupQuery(Query):

@@ -1,17 +1,13 @@
 """Consumer groups and their members as v3 resources: Confluent's fields, and those that Kafka's tools show."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import Literal, TypeAlias
 from urllib.parse import quote
 
 from msgspec import Struct
 
 from api.http.protocol.answers import Listing, Relationship, Resource
+from api.http.routing.resources import Links
 from broker.groups.group import Group, GroupMember, GroupState, GroupType
-
-if TYPE_CHECKING:
-    from api.http.routing.resources import Links
 
 StateName: TypeAlias = Literal[tuple(GroupState.__members__)]  # type: ignore[valid-type]  # for the OpenAPI document
 TypeName: TypeAlias = Literal[tuple(GroupType.__members__)]  # type: ignore[valid-type]  # the same

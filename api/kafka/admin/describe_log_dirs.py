@@ -4,10 +4,9 @@
 which none is. Replicas never move between directories, so none has a lag.
 """
 
-import asyncio
-
 from api.kafka.context import Caller
 from broker.disks.log_directories import DirectoryState
+from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin
 from wire.errors import ErrorCode
 from wire.messages.describe_log_dirs import (
@@ -20,9 +19,7 @@ from wire.messages.describe_log_dirs import (
 from wire.messages.headers import RequestHeader
 
 
-def handle(
-    caller: Caller, _: RequestHeader, request: DescribeLogDirsRequest
-) -> DescribeLogDirsResponse | asyncio.Future[DescribeLogDirsResponse]:
+def handle(caller: Caller, _: RequestHeader, request: DescribeLogDirsRequest) -> NowOrLater[DescribeLogDirsResponse]:
     return begin(_describe(caller, request))
 
 

@@ -11,6 +11,7 @@ import time
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.now_or_later import NowOrLater
 from broker.replication.fetchers import replication_endpoint
 from broker.replication.leader_connection import open_connection
 from kraft.status import QuorumStatus, VoterStatus
@@ -37,9 +38,7 @@ LEADER_TIMEOUT_S: Final = 1.0
 UNKNOWN: Final = -1
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: DescribeQuorumRequest
-) -> DescribeQuorumResponse | asyncio.Future[DescribeQuorumResponse]:
+def handle(caller: Caller, header: RequestHeader, request: DescribeQuorumRequest) -> NowOrLater[DescribeQuorumResponse]:
     node = caller.listener.context.node
     leader_id = node.quorum.leader_id
     leader = None if leader_id is None else node.image.brokers.get(leader_id)

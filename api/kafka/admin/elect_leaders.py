@@ -13,6 +13,7 @@ from typing import Final, Literal
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
+from broker.now_or_later import NowOrLater
 from metadata.answers import PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.deciding.leader_choices import partitions_with_new_leader
@@ -34,9 +35,7 @@ Election = Literal["PREFERRED", "UNCLEAN"]
 _ELECTIONS: Final[dict[int, Election]] = {PREFERRED: "PREFERRED", UNCLEAN: "UNCLEAN"}
 
 
-def handle(
-    caller: Caller, _: RequestHeader, request: ElectLeadersRequest
-) -> ElectLeadersResponse | asyncio.Future[ElectLeadersResponse]:
+def handle(caller: Caller, _: RequestHeader, request: ElectLeadersRequest) -> NowOrLater[ElectLeadersResponse]:
     election = _ELECTIONS.get(request.election_type)
     if election is None:
         return ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST)

@@ -13,6 +13,7 @@ from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
 from broker.groups.host import GroupHost
+from broker.now_or_later import NowOrLater
 from broker.transactions.host import TransactionHost
 from metadata.image import Endpoint
 from metadata.versions import check_transactions
@@ -34,7 +35,7 @@ Host = GroupHost | TransactionHost
 
 def handle(
     caller: Caller, header: RequestHeader, request: FindCoordinatorRequest
-) -> FindCoordinatorResponse | asyncio.Future[FindCoordinatorResponse]:
+) -> NowOrLater[FindCoordinatorResponse]:
     try:
         host = _host(caller, request.key_type)
     except RefusedError as refused:

@@ -69,11 +69,9 @@ class _Commit:
 
     def _topic(self, image: Image, requested: OffsetCommitRequestTopic) -> Topic | ErrorCode:
         try:
-            return (
-                topic_by_id(image, requested.topic_id)
-                if self._version >= IDS_SINCE
-                else topic_by_name(image, requested.name)
-            )
+            if self._version >= IDS_SINCE:
+                return topic_by_id(image, requested.topic_id)
+            return topic_by_name(image, requested.name)
         except RefusedError as refused:
             return refused.code
 

@@ -38,18 +38,13 @@ def _exists(image: Image, name: str, partition: int) -> bool:
 def _response(request: OffsetDeleteRequest, codes: ChangeResult) -> OffsetDeleteResponse:
     if isinstance(codes, ErrorCode):
         return OffsetDeleteResponse(error_code=codes)
-    missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    return OffsetDeleteResponse(
-        topics=[
-            OffsetDeleteResponseTopic(
-                topic.name,
-                [
-                    OffsetDeleteResponsePartition(
-                        one.partition_index, codes.get(TopicPartition(topic.name, one.partition_index), missing)
-                    )
-                    for one in topic.partitions
-                ],
-            )
-            for topic in request.topics
-        ]
-    )
+
+    def result(name: str, index: int) -> OffsetDeleteResponsePartition:
+        code = codes.get(TopicPartition(name, index), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        return OffsetDeleteResponsePartition(index, code)
+
+    topics = [
+        OffsetDeleteResponseTopic(topic.name, [result(topic.name, one.partition_index) for one in topic.partitions])
+        for topic in request.topics
+    ]
+    return OffsetDeleteResponse(topics=topics)

@@ -11,9 +11,12 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from msgspec.structs import astuple
+
 from api.kafka.context import Caller
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
+from broker.now_or_later import NowOrLater
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_OFFSET
@@ -44,9 +47,7 @@ class _TopicQuery(NamedTuple):
     error: ErrorCode = ErrorCode.NONE
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: OffsetFetchRequest
-) -> OffsetFetchResponse | asyncio.Future[OffsetFetchResponse]:
+def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -> NowOrLater[OffsetFetchResponse]:
     version, stable = header.api_version, request.require_stable
     queries = request.groups if version >= MANY_SINCE else [_only_query(request)]
     node, groups = caller.listener.context.node, []
@@ -97,25 +98,11 @@ def _response(
     found, topics = groups[0], queries[0].topics
     if found.error_code and version < ERROR_SINCE:
         return OffsetFetchResponse(topics=[_refused_topic(one, found.error_code) for one in topics or ()])
-    return OffsetFetchResponse(
-        topics=[
-            OffsetFetchResponseTopic(
-                topic.name,
-                [
-                    OffsetFetchResponsePartition(
-                        one.partition_index,
-                        one.committed_offset,
-                        one.committed_leader_epoch,
-                        one.metadata,
-                        one.error_code,
-                    )
-                    for one in topic.partitions
-                ],
-            )
-            for topic in found.topics
-        ],
-        error_code=found.error_code,
-    )
+    older = [
+        OffsetFetchResponseTopic(topic.name, [OffsetFetchResponsePartition(*astuple(one)) for one in topic.partitions])
+        for topic in found.topics
+    ]
+    return OffsetFetchResponse(topics=older, error_code=found.error_code)
 
 
 def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchResponseTopic:

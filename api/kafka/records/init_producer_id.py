@@ -9,6 +9,7 @@ from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.transactions.client_checks import check_usable, known_code
+from broker.now_or_later import NowOrLater
 from broker.producer import Producer
 from broker.transactions.calls import InitProducer
 from wire.errors import ErrorCode, RefusedError
@@ -19,9 +20,7 @@ NONE: Final = -1
 FENCED_SINCE: Final = 4
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: InitProducerIdRequest
-) -> InitProducerIdResponse | asyncio.Future[InitProducerIdResponse]:
+def handle(caller: Caller, header: RequestHeader, request: InitProducerIdRequest) -> NowOrLater[InitProducerIdResponse]:
     if request.transactional_id == "" or (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=NONE)
     return asyncio.ensure_future(_answer(caller, header.api_version, request))

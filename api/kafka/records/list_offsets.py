@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from api.kafka.context import Caller
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
 from api.kafka.records.fetch import READ_COMMITTED
+from broker.now_or_later import NowOrLater
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
@@ -55,9 +56,7 @@ class _FoundOffset(NamedTuple):
 NOTHING: Final = _FoundOffset(-1, -1, NO_EPOCH)
 
 
-def handle(
-    caller: Caller, header: RequestHeader, request: ListOffsetsRequest
-) -> ListOffsetsResponse | asyncio.Future[ListOffsetsResponse]:
+def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -> NowOrLater[ListOffsetsResponse]:
     finder = _OffsetFinder(
         caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED
     )

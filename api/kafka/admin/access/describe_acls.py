@@ -4,12 +4,12 @@ off, as from Kafka without an authorizer; consoles then hide their pages for ACL
 2: flexible. 3: patterns by user resource.
 """
 
-import asyncio
 from itertools import groupby
 from typing import Final
 
 from api.kafka.context import Caller
 from broker.access.acl_changes import select_acls
+from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_filter import AclFilter
@@ -35,9 +35,7 @@ def check_enabled(caller: Caller) -> None:
         raise SECURITY_DISABLED.with_traceback(None)  # or it would keep the frames of all its uses
 
 
-def handle(
-    caller: Caller, _: RequestHeader, request: DescribeAclsRequest
-) -> DescribeAclsResponse | asyncio.Future[DescribeAclsResponse]:
+def handle(caller: Caller, _: RequestHeader, request: DescribeAclsRequest) -> NowOrLater[DescribeAclsResponse]:
     return begin(_describe(caller, request))
 
 

@@ -3,11 +3,11 @@
 Each component of the filter must match: an exact name, the default, or any of them. Strict: nothing else limits.
 """
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect, keep, sort
 from metadata.access.client_quotas import QuotaEntity
 from metadata.access.quota_changes import FIELDS
@@ -31,7 +31,7 @@ NAMES: Final = tuple(FIELDS.items())
 
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeClientQuotasRequest
-) -> DescribeClientQuotasResponse | asyncio.Future[DescribeClientQuotasResponse]:
+) -> NowOrLater[DescribeClientQuotasResponse]:
     return begin(_describe(caller, request))
 
 

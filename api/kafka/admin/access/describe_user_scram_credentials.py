@@ -1,10 +1,10 @@
 """DescribeUserScramCredentials 0: which mechanisms users have, and with how many iterations (KIP-554)."""
 
-import asyncio
 from collections import Counter
 from typing import Final
 
 from api.kafka.context import Caller
+from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect
 from metadata.access.credentials import ScramMechanism, Users
 from wire.errors import ErrorCode
@@ -24,7 +24,7 @@ MECHANISMS: Final = {SCRAM_SHA_256: ScramMechanism.SHA_256, SCRAM_SHA_512: Scram
 
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeUserScramCredentialsRequest
-) -> DescribeUserScramCredentialsResponse | asyncio.Future[DescribeUserScramCredentialsResponse]:
+) -> NowOrLater[DescribeUserScramCredentialsResponse]:
     return begin(_describe(caller, request))
 
 
