@@ -34,6 +34,7 @@ __all__ = [
     "Record",
     "RecordBatch",
     "RecordFields",
+    "assemble_batch",
     "build_batch",
     "check_batches",
     "iterate_batches",
@@ -183,11 +184,11 @@ class RecordBatch:
 
     def records(self) -> list[Record]:
         """Decompress and parse the records; raises RefusedError(INVALID_RECORD)."""
-        return self._parse(self._plain_records(), self.record_count)
+        return self._parse(self.plain_records(), self.record_count)
 
     def record_runs(self, start_offset: int) -> Iterator[list[Record]]:
         """As `records`, but a large batch in several lists, from the one with `start_offset` on."""
-        data, count = self._plain_records(), self.record_count
+        data, count = self.plain_records(), self.record_count
         if len(data) <= WHOLE_BYTES_MAX or not 0 <= count <= RECORDS_PER_BATCH_MAX:
             yield self._parse(data, count)
             return
@@ -199,7 +200,8 @@ class RecordBatch:
             last_offset = records[-1].offset if records else last_offset
             yield records
 
-    def _plain_records(self) -> bytes:
+    def plain_records(self) -> bytes:
+        """The encoded records, decompressed; raises RefusedError(INVALID_RECORD)."""
         data = bytes(memoryview(self.source)[self.position + HEADER_BYTES : self.position + self.size_bytes])
         compression = self.compression
         return decompress(compression, data) if compression else data
@@ -379,7 +381,37 @@ def build_batch(
     base_timestamp, max_timestamp = records[0][3], max(timestamps)
     if max_timestamp > TIMESTAMP_MAX or min(timestamps) < -TIMESTAMP_MAX:
         raise RefusedError(ErrorCode.INVALID_TIMESTAMP, "a record's timestamp is out of range: give milliseconds")
-    parts = encode_records(records, base_timestamp)
+    return assemble_batch(
+        encode_records(records, base_timestamp),
+        count=len(records),
+        timestamps=(base_timestamp, max_timestamp),
+        compression=compression,
+        compression_level=compression_level,
+        producer_id=producer_id,
+        producer_epoch=producer_epoch,
+        base_sequence=base_sequence,
+        base_offset=base_offset,
+        leader_epoch=leader_epoch,
+        is_transactional=is_transactional,
+    )
+
+
+def assemble_batch(
+    parts: list[bytes],
+    *,
+    count: int,
+    timestamps: tuple[int, int],
+    compression: Compression = Compression.NONE,
+    compression_level: int | None = None,
+    producer_id: int = -1,
+    producer_epoch: int = -1,
+    base_sequence: int = -1,
+    base_offset: int = 0,
+    leader_epoch: int = -1,
+    is_transactional: bool = False,
+) -> bytearray:
+    """Build a batch of `count` encoded records; `timestamps`: the base timestamp, and the latest one."""
+    base_timestamp, max_timestamp = timestamps
     if compression is not Compression.NONE:
         plain = b"".join(parts)
         packed = compress(compression, plain, level=compression_level)
@@ -397,13 +429,13 @@ def build_batch(
         2,
         0,
         int(compression) | (TRANSACTIONAL_BIT if is_transactional else 0),
-        len(records) - 1,
+        count - 1,
         base_timestamp,
         max_timestamp,
         producer_id,
         producer_epoch,
         base_sequence,
-        len(records),
+        count,
     )
     _CRC.pack_into(buffer, CRC_AT, crc32c(memoryview(buffer)[ATTRIBUTES_AT:]))
     return buffer

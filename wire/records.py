@@ -70,6 +70,14 @@ def varint(value: int) -> bytes:
     return _VARINTS[value] if 0 <= value < _TABLE_SIZE else encode_varint(value)
 
 
+def varints(values: Sequence[int]) -> list[bytes]:
+    """`varint` of each value; none is negative."""
+    try:
+        return list(map(_VARINTS.__getitem__, values))
+    except IndexError:
+        return list(map(varint, values))
+
+
 def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list[bytes]:
     """Encode the records into parts to join, with offsets from 0."""
     pieces, encoded_count = _encode_plain_records(records, base_timestamp)
@@ -94,7 +102,7 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
                 key, key_length = b"", _NULL  # noqa: PLW2901 - as for the value
             else:
                 key_length = varints[len(key)] if len(key) < table_size else encode_varint(len(key))
-            tail = _encode_headers(headers) if headers else _ZERO
+            tail = encode_headers(headers) if headers else _ZERO
             size += 1 + len(key_length) + len(key) + len(tail)
             length = varints[size] if size < table_size else encode_varint(size)
             add((length, _ZERO, timestamp, offset, key_length, key, value_length, value, tail))
@@ -120,7 +128,8 @@ def _encode_plain_records(records: Sequence[RecordFields], base_timestamp: int) 
     return pieces, count
 
 
-def _encode_headers(headers: Sequence[Header]) -> bytes:
+def encode_headers(headers: Sequence[Header]) -> bytes:
+    """Encode the end of a record: the number of headers, and each of them."""
     pieces = [varint(len(headers))]
     for key, value in headers:
         try:
