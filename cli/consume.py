@@ -12,7 +12,7 @@ from cli.client.http_client import HttpClient
 from cli.completion import complete_groups, complete_topics
 from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.group_consumer import GroupConsumer
-from cli.records.record_format import PLAIN, WIDE, ConsumedRecord, Formatter, json_document, template
+from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
@@ -129,14 +129,13 @@ def _print_all(
         found_any = False
         for consumer in waiting:
             left = None if limit is None else limit - printed
-            records = consumer.pull(wait_ms=wait_ms, max_records=left, notice=invocation.notice)
-            if not records:
-                continue
-            found_any, last_record_s = True, time.monotonic()
-            printer.write(records[:left])
-            printed += len(records[:left])
-            if limit is not None and printed >= limit:
-                return
+            for pulled in consumer.pull(wait_ms=wait_ms, max_records=left, notice=invocation.notice):
+                records = pulled if limit is None else pulled[: limit - printed]
+                printer.write(records)
+                printed += len(records)
+                found_any, last_record_s = True, time.monotonic()
+                if limit is not None and printed >= limit:
+                    return
         silent_s = time.monotonic() - last_record_s
         if invocation.timeout_s is not None and silent_s >= invocation.timeout_s:
             raise NoRecordFailure(f"no record came for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
@@ -173,10 +172,11 @@ def _print_group(
     ) as consumer:
         while limit is None or printed < limit:
             wait_ms = WAIT_MS if invocation.timeout_s is None else min(WAIT_MS, int(invocation.timeout_s * 1000))
-            records = consumer.pull(wait_ms=wait_ms, max_records=None if limit is None else limit - printed)
-            if records:
-                printer.write(records)
-                printed += len(records)
+            pulled = consumer.pull(wait_ms=wait_ms, max_records=None if limit is None else limit - printed)
+            if pulled:
+                for records in pulled:
+                    printer.write(records)
+                    printed += len(records)
                 consumer.mark_printed()
                 consumer.commit()
                 last_record_s = time.monotonic()
@@ -201,14 +201,14 @@ def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, en
 
 
 class Printer:
-    """Writes records to stdout as bytes, and flushes after every pull."""
+    """Writes records to stdout as bytes, and flushes them at once."""
 
     def __init__(self, invocation: Invocation, template_text: str | None) -> None:
         self._is_array = invocation.format == "json" and template_text is None
         self._written = False
         self._format: Formatter
         if template_text is None and invocation.is_machine_readable:
-            self._format = json_document if self._is_array else lambda record: json_document(record) + b"\n"
+            self._format = _array_items if self._is_array else _document_lines
             return
         try:
             text = template_text or (WIDE if invocation.format == "wide" else PLAIN)
@@ -216,14 +216,12 @@ class Printer:
         except ValueError as error:
             raise click.UsageError(f"-f: {error}") from None
 
-    def write(self, records: Sequence[ConsumedRecord]) -> None:
+    def write(self, records: ConsumedRecords) -> None:
         """Print records; raises OutputClosed if the reader of stdout has left."""
         out = sys.stdout.buffer
         if self._is_array:
-            separator = b",\n" if self._written else b"["
-            out.write(separator + b",\n".join(map(self._format, records)))
-        else:
-            out.write(b"".join(map(self._format, records)))
+            out.write(b",\n" if self._written else b"[")
+        out.write(self._format(records))
         out.flush()
         self._written = True
         check_reader()
@@ -235,6 +233,14 @@ class Printer:
         """Close the JSON array, also after a failure."""
         if self._is_array:
             sys.stdout.buffer.write(b"]\n" if self._written else b"[]\n")
+
+
+def _array_items(records: ConsumedRecords) -> bytes:
+    return json_documents(records, ",\n")
+
+
+def _document_lines(records: ConsumedRecords) -> bytes:
+    return json_documents(records, "\n") + b"\n"
 
 
 def _span(text: str | None, *, from_beginning: bool) -> Span | None:

@@ -10,7 +10,8 @@ import click
 
 from cli.client.http_client import HttpClient
 from cli.completion import complete_topics
-from cli.records.line_source import NEWLINE, Line, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
+from cli.records.line_runs import Run
+from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import ProduceOptions, Producer, Receipts
 from cli.records.record_documents import DocumentFormat
 from cli.records.text_encoding import check_encoding
@@ -98,7 +99,7 @@ def produce(
 class Source(NamedTuple):
     """The input."""
 
-    runs: Iterator[Sequence[Line]]
+    runs: Iterator[Run]
     descriptor: int | None = None
     """Of stdin, if the records come from there."""
     tail_resumes: bool = False

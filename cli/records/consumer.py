@@ -1,26 +1,36 @@
 """Reads a range of offsets from a topic's partitions, with one long poll for all of them.
 
+A partition with a backlog is fetched as record batches, which neither the node nor the command has to convert record by
+record. Whatever goes wrong there is left to the next poll, which reports it.
 Invariants: only records within the range are returned; a position moves only past records that were returned, or that
 the cluster has deleted or lost, which is reported. Positions are not stored, since there is no group.
 """
 
 import time
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
-from cli.records.record_format import ConsumedRecord, parse_records
+from cli.records.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import Point, Span
 
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
+BACKLOG_RECORDS_MIN: Final = 250
+"""From so many unread records on, a request for one partition costs less than they would in JSON."""
+BACKLOGS_RECORDS_MIN: Final = 10_000
+"""From so many in all backlogs on, fetching batches saves more time than its imports take."""
+BACKLOG_BYTES: Final = 1 << 20
+RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
 """How late a node may answer a long poll before the client tries the next one."""
 AHEAD_PATIENCE_S: Final = 10.0
 OUT_OF_RANGE: Final = 416
+SERVER_ERROR: Final = 500
 DAMAGED: Final = 50002  # the body's error_code
 READ_COMMITTED: Final = "read_committed"
 ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
@@ -55,6 +65,8 @@ class TopicConsumer:
         self._ahead_since_s: dict[int, float] = {}
         self._floors: dict[int, int] = {}  # the first offset to return
         self._ends: dict[int, int] = {}
+        self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
+        self._fetches_batches = False
         listed = {entry["partition_id"]: entry for entry in client.get_list(self._path)}
         wrong = [partition for partition in partitions or () if partition not in listed]
         if wrong:
@@ -76,35 +88,93 @@ class TopicConsumer:
         """Whether all partitions were read to their end."""
         return not self.positions and not self._without_position
 
-    def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> list[ConsumedRecord]:
-        """Return the next records, at most `max_records`; waits up to `wait_ms` for the first one."""
+    def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
+        """Yield the next records of each partition; waits up to `wait_ms` for the first one.
+
+        `max_records`: how many the caller wants at most; it may get more.
+        """
         if self._without_position:
             self._set_positions({entry["partition_id"]: entry for entry in self._client.get_list(self._path)}, notice)
-        if not self.positions:
-            return []
+        has_moved = set[int]()
+        for partition in self._with_backlog(max_records):
+            position = self.positions[partition]
+            yield from filter(None, self._fetch_batches(partition))
+            if self.positions[partition] == position:
+                break  # its leader may be gone: a poll waits for all of that leader's partitions at once
+            has_moved.add(partition)
+        self._drop_finished()
+        if others := [partition for partition in self.positions if partition not in has_moved]:
+            yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
+
+    def _with_backlog(self, max_records: int | None) -> list[int]:
+        """The partitions that are cheaper to fetch as batches."""
+        backlogs: dict[int, int] = {}
+        for partition, position in self.positions.items():
+            end = self._readable_ends.get(partition, position)
+            unread = min(end, self._ends.get(partition, end), position + (max_records or end)) - position
+            if unread >= BACKLOG_RECORDS_MIN and partition not in self.unreadable:
+                backlogs[partition] = unread
+        total = sum(backlogs.values())
+        self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
+        return list(backlogs) if self._fetches_batches else []
+
+    def _fetch_batches(self, partition: int) -> Iterator[ConsumedRecords]:
+        from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
+
+        del self._readable_ends[partition]
+        path = self._address(f"{partition}/records", offset=self.positions[partition], max_bytes=BACKLOG_BYTES)
+        try:
+            answer = self._client.request(
+                "GET", path, headers={"Accept": RECORD_BATCH}, repeatable=True, retry=False, attempt_s=ATTEMPT_S
+            )
+            for records in records_in(answer.body, self.topic, partition):
+                yield self._take(records, records.offsets[-1] + 1)
+                if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
+                    return
+        except (RequestFailure, UnreadableBatchError):
+            return
+        headers = {name.lower(): value for name, value in answer.headers.items()}  # a proxy may change their case
+        self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
+        self._readable_ends[partition] = self._readable_end(headers, "high-watermark", "last-stable-offset")
+
+    def _readable_end(self, fields: Mapping[str, Any], high_watermark: str, last_stable_offset: str) -> int:
+        """The end for this reader, from the fields with these names; a release without transactions has only one."""
+        is_stable = self._isolation == READ_COMMITTED and last_stable_offset in fields
+        return int(fields[last_stable_offset if is_stable else high_watermark])
+
+    def _poll(
+        self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
+    ) -> list[ConsumedRecords]:
+        """Read the partitions with one request. `wait_ms` is None if others have records, and must not be delayed."""
         request = {
-            "offsets": [{"partition_id": partition, "offset": offset} for partition, offset in self.positions.items()],
+            "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": POLL_BYTES,
         }
-        path = self._address("-/records:consume", timeout=wait_ms)
+        path = self._address("-/records:consume", timeout=wait_ms or 0)
         try:
-            wait_s = wait_ms / 1000
+            wait_s, retry = (wait_ms or 0) / 1000, wait_ms is not None
             answer = self._client.send(
-                "POST", path, request, repeatable=True, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S
+                "POST", path, request, repeatable=True, retry=retry, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S
             )
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition_id" in failure.document:
                 self._skip_damaged(failure.document, notice)
             elif failure.status == OUT_OF_RANGE:
                 self._skip_deleted(notice)
-            else:
+            elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
+                self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
+            elif retry:
                 raise
             return []
-        pulled: list[ConsumedRecord] = []
+        pulled: list[ConsumedRecords] = []
         for part in answer["partition_data_list"]:
             if "records" in part:
-                pulled += self._take(part)
+                records = parse_records(self.topic, part["partition_id"], part["records"])
+                pulled.append(self._take(records, part["next_offset"]))
+                self._readable_ends[records.partition] = self._readable_end(
+                    part, "high_watermark", "last_stable_offset"
+                )
             elif part["error_code"] == DAMAGED:
                 self._skip_damaged(part, notice)
             else:
@@ -117,18 +187,15 @@ class TopicConsumer:
             query["isolation"] = self._isolation
         return f"{self._path}/{resource}?{urlencode(query)}".removesuffix("?")
 
-    def _take(self, part: dict[str, Any]) -> list[ConsumedRecord]:
-        """The records of one partition in an answer, within its range."""
-        partition = part["partition_id"]
-        floor, end = self._floors[partition], self._ends.get(partition)
-        records = parse_records(self.topic, part["records"])
+    def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
+        """Move the partition's position; returns those of the records that are new and within its range."""
+        partition, offsets = records.partition, records.offsets
+        floor, end = max(self._floors[partition], self.positions[partition]), self._ends.get(partition)
         self.unreadable.pop(partition, None)
         self._ahead_since_s.pop(partition, None)
         self._has_read.update([partition] if records else [])
-        self.positions[partition] = max(self.positions[partition], part["next_offset"])
-        if records and (records[0].offset < floor or (end is not None and records[-1].offset >= end)):
-            records = [record for record in records if floor <= record.offset and (end is None or record.offset < end)]
-        return records
+        self.positions[partition] = max(self.positions[partition], next_offset)
+        return records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
 
     def _set_positions(self, listed: Mapping[int, Mapping[str, Any]], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
@@ -143,6 +210,7 @@ class TopicConsumer:
                 continue
             bounds = (int(earliest), int(latest))
             start = self._offset(self._span.start, entry, bounds)
+            self._readable_ends[partition] = bounds[1]
             self._floors[partition] = max(bounds[0], start)
             self.positions[partition] = min(self._floors[partition], bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark

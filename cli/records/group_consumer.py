@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.consumer import READ_COMMITTED
-from cli.records.record_format import ConsumedRecord, parse_records
+from cli.records.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
@@ -67,7 +67,7 @@ class GroupConsumer:
             if self._path is not None:
                 self._client.request("DELETE", self._path)
 
-    def pull(self, *, wait_ms: int, max_records: int | None) -> list[ConsumedRecord]:
+    def pull(self, *, wait_ms: int, max_records: int | None) -> list[ConsumedRecords]:
         """The next records; none after the timeout, or if the consumer has to join again."""
         if self._path is None:
             self._join()
@@ -90,9 +90,8 @@ class GroupConsumer:
                 raise
             self._discard_instance(failure.message)  # a new instance gets the records of the lost answer again
             return []
-        pulled: list[ConsumedRecord] = []
-        for part in answer["partition_data_list"]:
-            pulled += parse_records(part["topic_name"], part["records"])
+        parts = [part for part in answer["partition_data_list"] if part["records"]]
+        pulled = [parse_records(part["topic_name"], part["partition_id"], part["records"]) for part in parts]
         if not pulled:
             self.mark_printed()
             with contextlib.suppress(Failure):  # the next reader starts here, not at a later end

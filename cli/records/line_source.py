@@ -9,31 +9,19 @@ import re
 import select
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from itertools import repeat
+from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
+from cli.records.line_runs import RUN_RECORDS, Line, Run, RunCutter
 from cli.records.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
 
 READ_BYTES: Final = 1 << 20
-RUN_BYTES: Final = 512 * 1024  # well below Kafka's default max.message.bytes of 1 MiB
-RUN_RECORDS: Final = 10_000
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
 LINGER_S: Final = 0.005
 NEWLINE: Final = b"\n"
 _PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
-
-
-class Line(NamedTuple):
-    """One record to write."""
-
-    number: int
-    key: bytes | None
-    value: bytes | None
-    headers: tuple[tuple[str, bytes | None], ...] = ()
-    timestamp_ms: int | None = None
-    """None: the time at which it is sent."""
-    partition: int | None = None
-    """None: chosen by its key."""
 
 
 class Parser(Protocol):
@@ -67,6 +55,18 @@ class LineFormat(NamedTuple):
             return Line(number, None if key == self.null_marker else key, None if value == self.null_marker else value)
         return Line(number, key, value)
 
+    def parse_plain(self, first_number: int, texts: list[bytes]) -> Run | None:
+        """What `parse` returns for each line, all at once; None if a line has a null or lacks the key separator."""
+        keys, values = None if self.key is None else [self.key] * len(texts), texts
+        if self.key_separator is not None:
+            pairs = list(map(bytes.partition, texts, repeat(self.key_separator)))
+            if not all(map(itemgetter(1), pairs)):
+                return None
+            keys, values = list(map(itemgetter(0), pairs)), list(map(itemgetter(2), pairs))
+        if self.null_marker is not None and (self.null_marker in values or self.null_marker in (keys or ())):
+            return None
+        return Run(range(first_number, first_number + len(texts)), keys, values)
+
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
         """A hint at an option that the first line seems to need."""
         if _PRINTED_RECORD.match(first):
@@ -89,7 +89,8 @@ class Splitter:
         self._rest.append(piece)
         texts: list[bytes] = []
         if self._delimiter in seen:
-            *texts, seen = b"".join(self._rest).split(self._delimiter)
+            texts = b"".join(self._rest).split(self._delimiter)
+            seen = texts.pop()
             self._rest, self.rest_bytes = [seen], len(seen)
         else:
             self.rest_bytes += len(piece)
@@ -140,39 +141,49 @@ def runs(
     delimiter: bytes = NEWLINE,
     encoding: str | None = None,
     notice: Callable[[str], None] = lambda _: None,
-) -> Iterator[list[Line]]:
+) -> Iterator[Run]:
     """Yield the input's records in order, in runs.
 
     `encoding` is converted to UTF-8. `notice` gets a hint if the input seems to need another option.
     """
     source = Input(descriptor, delimiter, encoding)
-    number, waiting, waiting_bytes = 0, list[Line](), 0
+    cutter, count = RunCutter(), 0
     while not source.is_over:
-        for text in source.read():
-            number += 1
-            if number == 1 and (hint := parser.advice(text, delimiter, encoding)) is not None:
-                notice(hint)
-            line = parser.parse(number, text)
-            if line is None:
-                continue
-            waiting.append(line)
-            waiting_bytes += len(line.value or b"") + len(line.key or b"")
-            if waiting_bytes >= RUN_BYTES or len(waiting) >= RUN_RECORDS:
-                yield waiting
-                waiting, waiting_bytes = [], 0
+        texts = source.read()
+        if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:
+            notice(hint)
+        for start in range(0, len(texts), RUN_RECORDS):
+            for records in _parse(parser, count + start + 1, texts[start : start + RUN_RECORDS]):
+                yield from cutter.add(records)
+        count += len(texts)
         fault = source.fault
-        if waiting and (fault is not None or not source.has_more):
-            yield waiting
-            waiting, waiting_bytes = [], 0
+        if not cutter.is_empty and (fault is not None or not source.has_more):
+            yield cutter.take()
         if fault is not None:
-            raise Failure(f"line {number + 1} {fault}")
+            raise Failure(f"line {count + 1} {fault}")
 
 
-def one_by_one(texts: Iterable[bytes], parser: Parser) -> Iterator[list[Line]]:
+def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[Run]:
+    """Yield the records of the texts; before a Failure, those of the earlier texts."""
+    if isinstance(parser, LineFormat) and (plain := parser.parse_plain(first_number, texts)) is not None:
+        yield plain
+        return
+    lines: list[Line] = []
+    try:
+        for number, text in enumerate(texts, first_number):
+            if (line := parser.parse(number, text)) is not None:
+                lines.append(line)
+    except Failure:
+        yield Run.of(lines)
+        raise
+    yield Run.of(lines)
+
+
+def one_by_one(texts: Iterable[bytes], parser: Parser) -> Iterator[Run]:
     """Yield a run for each text."""
     for number, text in enumerate(texts, 1):
         if (line := parser.parse(number, text)) is not None:
-            yield [line]
+            yield Run.of([line])
 
 
 def stdin_descriptor() -> int:

@@ -8,17 +8,19 @@ caller gets an exception.
 
 import http.client
 import time
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cli.client.http_client import CLUSTER, HttpClient, OutcomeUnknown, RequestFailure, segment
-from cli.records.line_source import Line
+from cli.records.line_runs import Line, Run
 from cli.records.producer_identity import ProducerIdentity
 from cli.terminal.failure import ExitCode, Failure
 from wire.compression import Compression
-from wire.partitioner import partition_for_key
-from wire.record_batch import build_batch
+from wire.partitioner import partition_for_key, partitions_for_keys
+from wire.record_batch import assemble_batch, build_batch
+from wire.record_columns import encode_columns
 
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 TOO_LARGE: Final = http.client.REQUEST_ENTITY_TOO_LARGE
@@ -67,7 +69,7 @@ class Receipts:
     after_missing: int = 0
     """Records of later lines that were acknowledged."""
 
-    def add(self, partition: int, lines: Sequence[Line], answer: Any) -> None:
+    def add(self, partition: int, lines: Run, answer: Any) -> None:
         """Count an acknowledged batch; `answer` is None if its offsets are unknown."""
         receipt = self.partitions.setdefault(partition, PartitionReceipt())
         if answer is not None:
@@ -76,7 +78,7 @@ class Receipts:
             receipt.last_offset = answer["last_offset"]
         receipt.records += len(lines)
         self.records += len(lines)
-        self.bytes += sum(len(line.value or b"") + len(line.key or b"") for line in lines)
+        self.bytes += sum(lines.sizes())
 
 
 class Producer:
@@ -92,7 +94,7 @@ class Producer:
         self._partitions = self._choose(listed)
         # start at a random partition: small inputs must not all go to partition 0
         self._turn = time.monotonic_ns() // 1000 % len(self._partitions)
-        self._acknowledged: set[int] = set()  # line numbers of the run that is being written
+        self._acknowledged: list[Run] = []  # the parts of the run that is being written
         self._identity = self._get_identity()
 
     def _choose(self, listed: Sequence[Mapping[str, Any]]) -> list[int]:
@@ -108,29 +110,49 @@ class Producer:
             )
         return [requested]
 
-    def write(self, run: Sequence[Line]) -> None:
+    def write(self, run: Run) -> None:
         """Write one run; its batches are acknowledged when this returns."""
-        placed: dict[int, list[Line]] = {}
-        unkeyed: list[Line] = []
-        for line in run:
-            if self._options.partition is not None:
-                unkeyed.append(line)
-            elif line.partition is not None and not self._options.by_key:
-                placed.setdefault(self._check_partition(line.partition, line), []).append(line)
-            elif line.key is not None:
-                placed.setdefault(partition_for_key(line.key, self._partitions_count), []).append(line)
-            else:
-                unkeyed.append(line)
+        placed = self._place(run)
         self._acknowledged.clear()
         try:
-            if unkeyed:
-                self._write_unkeyed(unkeyed)
+            if None in placed:
+                self._write_unkeyed(placed[None])
             for partition, lines in placed.items():
-                self._send(partition, lines)
+                if partition is not None:
+                    self._send(partition, lines)
         finally:
-            missing = (line.number for line in run if line.number not in self._acknowledged)
-            first = self.receipts.first_missing = next(missing, run[-1].number + 1)
-            self.receipts.after_missing = sum(number > first for number in self._acknowledged)
+            self._note_missing(run)
+
+    def _place(self, run: Run) -> dict[int | None, Run]:
+        """Divide the run by partition; under None are the records that may go to any of `_partitions`."""
+        partitions: Sequence[int | None]
+        if self._options.partition is not None:
+            return {None: run}
+        if run.others is not None:
+            partitions = list(map(self._partition_of, run.others))
+        elif run.keys is not None:
+            partitions = partitions_for_keys(run.keys, self._partitions_count)
+        else:
+            return {None: run}
+        indexes: defaultdict[int | None, list[int]] = defaultdict(list)
+        for index, partition in enumerate(partitions):
+            indexes[partition].append(index)
+        return {partition: run.select(some) for partition, some in indexes.items()}
+
+    def _partition_of(self, line: Line) -> int | None:
+        if line.partition is not None and not self._options.by_key:
+            return self._check_partition(line.partition, line)
+        return None if line.key is None else partition_for_key(line.key, self._partitions_count)
+
+    def _note_missing(self, run: Run) -> None:
+        """Set the line from which to resume after this run."""
+        receipts = self.receipts
+        if sum(map(len, self._acknowledged)) == len(run):
+            receipts.first_missing, receipts.after_missing = run.numbers[-1] + 1, 0
+            return
+        acknowledged = {number for part in self._acknowledged for number in part.numbers}
+        first = receipts.first_missing = next(number for number in run.numbers if number not in acknowledged)
+        receipts.after_missing = sum(number > first for number in acknowledged)
 
     def _check_partition(self, partition: int, line: Line) -> int:
         if partition < self._partitions_count:
@@ -142,7 +164,7 @@ class Producer:
             ExitCode.NOT_FOUND,
         )
 
-    def _write_unkeyed(self, lines: Sequence[Line]) -> None:
+    def _write_unkeyed(self, lines: Run) -> None:
         """Write a batch to the next partition that has a leader."""
         while True:
             self._turn = (self._turn + 1) % len(self._partitions)
@@ -156,7 +178,7 @@ class Producer:
                 del self._partitions[self._turn]
                 self._turn -= 1
 
-    def _send(self, partition: int, lines: Sequence[Line], *, wait_for_leader: bool = True) -> None:
+    def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
         try:
             answer = self._post(partition, lines, wait_for_leader=wait_for_leader)
         except RequestFailure as failure:
@@ -175,27 +197,13 @@ class Producer:
         if self._identity is not None:
             self._identity.advance(partition, len(lines))
         self.receipts.add(partition, lines, answer)
-        self._acknowledged.update(line.number for line in lines)
+        self._acknowledged.append(lines)
         return None
 
-    def _post(self, partition: int, lines: Sequence[Line], *, wait_for_leader: bool) -> Any:
+    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> Any:
         """Send a batch and return the answer; None for a duplicate whose offsets the cluster has forgotten."""
         options, identity = self._options, self._identity
-        now_ms = time.time_ns() // 1_000_000
-        batch = build_batch(
-            [
-                (
-                    line.key,
-                    line.value,
-                    line.headers + options.headers,
-                    now_ms if line.timestamp_ms is None else line.timestamp_ms,
-                )
-                for line in lines
-            ],
-            compression=options.compression,
-            is_transactional=False,
-            **({} if identity is None else identity.stamp(partition)),
-        )
+        batch = self._build_batch(partition, lines)
         path = f"{self._path}/partitions/{partition}/records?acks={options.acks}"
         headers = {"Content-Type": RECORD_BATCH}
         if identity is None:
@@ -221,6 +229,19 @@ class Producer:
             self._identity = self._get_identity()
             return self._post(partition, lines, wait_for_leader=wait_for_leader)
 
+    def _build_batch(self, partition: int, lines: Run) -> bytearray:
+        headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
+        fields: dict[str, Any] = {"compression": self._options.compression}
+        fields |= {} if self._identity is None else self._identity.stamp(partition)
+        if lines.others is None:
+            parts = encode_columns(lines.keys, lines.values, headers)
+            return assemble_batch(parts, count=len(lines), timestamps=(now_ms, now_ms), **fields)
+        records = [
+            (line.key, line.value, line.headers + headers, now_ms if line.timestamp_ms is None else line.timestamp_ms)
+            for line in lines
+        ]
+        return build_batch(records, **fields)
+
     def _get_identity(self) -> ProducerIdentity | None:
         """Get a producer id; None if acks is not all, or if the node does not support them."""
         if self._options.acks not in ("all", "-1"):
@@ -234,7 +255,7 @@ class Producer:
         return ProducerIdentity(answer["producer_id"], answer["producer_epoch"])
 
 
-def _with_lines(failure: RequestFailure, lines: Sequence[Line], noun: str) -> RequestFailure:
+def _with_lines(failure: RequestFailure, lines: Run, noun: str) -> RequestFailure:
     """Add the numbers of the lines to the failure's message."""
     doubt = "; they may or may not have been written" if failure.outcome_is_unknown else ""
     result = RequestFailure(failure.status, failure.document, f"{_lines_text(lines, noun)}: {failure.message}{doubt}")
@@ -242,6 +263,6 @@ def _with_lines(failure: RequestFailure, lines: Sequence[Line], noun: str) -> Re
     return result
 
 
-def _lines_text(lines: Sequence[Line], noun: str) -> str:
-    first, last = lines[0].number, lines[-1].number
+def _lines_text(lines: Run, noun: str) -> str:
+    first, last = lines.numbers[0], lines.numbers[-1]
     return f"{noun} {first}" if first == last else f"{noun}s {first} to {last}"

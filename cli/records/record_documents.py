@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
-from cli.records.line_source import Line
+from cli.records.line_runs import Line
 from cli.records.text_encoding import BYTE_ORDER_MARK
 from cli.terminal.failure import Failure
 

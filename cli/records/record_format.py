@@ -1,16 +1,25 @@
 """The formats of `kraft consume`: `-f` templates, JSON documents and plain values.
 
+They format many records at once, column by column, so that the loops run in C.
 Templates print values as bytes, without decoding them. Invariant: `record_documents.py` converts a document of
 `json_document` back to the same record, byte for byte.
 """
 
 import base64
 import re
-from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import repeat
+from json.encoder import encode_basestring
+from operator import itemgetter
+from typing import Any, Final, NamedTuple, cast
 
 from cli.terminal.plain_text import printable_lines
-from cli.terminal.rendering import json_text
+from cli.terminal.rendering import escape_late_controls, json_text
+
+Contents = Sequence[bytes | None]
+Headers = Sequence[tuple[str, bytes | None]]
 
 
 class ConsumedRecord(NamedTuple):
@@ -25,22 +34,45 @@ class ConsumedRecord(NamedTuple):
     headers: tuple[tuple[str, bytes | None], ...]
 
 
-Formatter = Callable[[ConsumedRecord], bytes]
+@dataclass(frozen=True, slots=True)
+class ConsumedRecords:
+    """Records of one partition in the order of their offsets, as a column for each field."""
+
+    topic: str
+    partition: int
+    offsets: Sequence[int]
+    timestamps_ms: Sequence[int]
+    keys: Contents
+    values: Contents
+    headers: Sequence[Headers]
+
+    def __len__(self) -> int:
+        return len(self.offsets)
+
+    def __getitem__(self, part: slice) -> "ConsumedRecords":
+        if part.indices(len(self)) == (0, len(self), 1):
+            return self
+        columns = self.offsets[part], self.timestamps_ms[part], self.keys[part], self.values[part], self.headers[part]
+        return ConsumedRecords(self.topic, self.partition, *columns)
+
+
+Formatter = Callable[[ConsumedRecords], bytes]
+_Field = Callable[[ConsumedRecords], Iterable[bytes]]
 
 PLAIN: Final = "%v\\n"
 WIDE: Final = "%t\\t%p\\t%o\\t%T\\t%k\\t%v\\n"
-_FIELDS: Final[dict[str, Formatter]] = {
-    "t": lambda record: record.topic.encode(),
-    "p": lambda record: b"%d" % record.partition,
-    "o": lambda record: b"%d" % record.offset,
-    "T": lambda record: b"%d" % record.timestamp_ms,
-    "k": lambda record: record.key or b"",
-    "v": lambda record: record.value or b"",
-    "s": lambda record: record.value or b"",  # as in kcat
-    "K": lambda record: b"%d" % (-1 if record.key is None else len(record.key)),
-    "V": lambda record: b"%d" % (-1 if record.value is None else len(record.value)),
-    "S": lambda record: b"%d" % (-1 if record.value is None else len(record.value)),
-    "h": lambda record: b",".join(name.encode() + b"=" + (value or b"") for name, value in record.headers),
+_FIELDS: Final[dict[str, _Field]] = {
+    "t": lambda records: [records.topic.encode()] * len(records),
+    "p": lambda records: [b"%d" % records.partition] * len(records),
+    "o": lambda records: _decimals(records.offsets),
+    "T": lambda records: _decimals(records.timestamps_ms),
+    "k": lambda records: _without_nulls(records.keys),
+    "v": lambda records: _without_nulls(records.values),
+    "s": lambda records: _without_nulls(records.values),  # as in kcat
+    "K": lambda records: _lengths(records.keys),
+    "V": lambda records: _lengths(records.values),
+    "S": lambda records: _lengths(records.values),
+    "h": lambda records: map(_headers_text, records.headers) if any(records.headers) else [b""] * len(records),
 }
 _ESCAPES: Final = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
 _TOKEN: Final = re.compile(r"%(?P<field>.?)|\\x(?P<hex>[0-9a-fA-F]{2})|\\(?P<escape>.?)", re.DOTALL)
@@ -51,7 +83,7 @@ def template(text: str, *, is_for_terminal: bool = False) -> Formatter:
 
     `is_for_terminal`: what records hold gets escapes such as `\x1b`, so that it does not command the terminal.
     """
-    pieces: list[bytes | Formatter] = []
+    pieces: list[bytes | _Field] = []
     position = 0
     for match in _TOKEN.finditer(text):
         pieces.append(text[position : match.start()].encode())
@@ -59,14 +91,14 @@ def template(text: str, *, is_for_terminal: bool = False) -> Formatter:
         pieces.append(piece if isinstance(piece, bytes) or not is_for_terminal else _printable(piece))
         position = match.end()
     pieces.append(text[position:].encode())
-    return _join([piece for piece in pieces if piece != b""])
+    return partial(_join, [piece for piece in pieces if piece != b""])
 
 
-def _printable(field: Formatter) -> Formatter:
-    return lambda record: printable_lines(field(record))
+def _printable(field: _Field) -> _Field:
+    return lambda records: map(printable_lines, field(records))
 
 
-def _piece(match: re.Match[str]) -> bytes | Formatter:
+def _piece(match: re.Match[str]) -> bytes | _Field:
     if match["hex"] is not None:
         return bytes.fromhex(match["hex"])
     if (escape := match["escape"]) is not None:
@@ -81,11 +113,28 @@ def _piece(match: re.Match[str]) -> bytes | Formatter:
     return _FIELDS[name]
 
 
-def _join(pieces: list[bytes | Formatter]) -> Formatter:
-    value = _FIELDS["v"]
-    if pieces == [value, b"\n"]:
-        return lambda record: (record.value or b"") + b"\n"
-    return lambda record: b"".join(piece if isinstance(piece, bytes) else piece(record) for piece in pieces)
+def _join(pieces: Sequence[bytes | _Field], records: ConsumedRecords) -> bytes:
+    parts = [piece if isinstance(piece, bytes) else b"" for piece in pieces] * len(records)
+    for index, piece in enumerate(pieces):
+        if not isinstance(piece, bytes):
+            parts[index :: len(pieces)] = piece(records)
+    return b"".join(parts)
+
+
+def _decimals(numbers: Iterable[int]) -> Iterable[bytes]:
+    return map(b"%d".__mod__, numbers)
+
+
+def _without_nulls(contents: Contents) -> Sequence[bytes]:
+    return cast("Sequence[bytes]", contents) if all(contents) else [content or b"" for content in contents]
+
+
+def _lengths(contents: Contents) -> Iterable[bytes]:
+    return _decimals([-1 if content is None else len(content) for content in contents])
+
+
+def _headers_text(headers: Headers) -> bytes:
+    return b",".join(name.encode() + b"=" + (value or b"") for name, value in headers)
 
 
 def json_document(record: ConsumedRecord) -> bytes:
@@ -97,9 +146,32 @@ def json_document(record: ConsumedRecord) -> bytes:
         "timestamp": record.timestamp_ms,
         "key": json_value(record.key),
         "value": json_value(record.value),
-        "headers": [{"name": name, "value": json_value(value)} for name, value in record.headers],
+        "headers": _json_headers(record.headers),
     }
     return json_text(document).encode()
+
+
+def json_documents(records: ConsumedRecords, separator: str) -> bytes:
+    """The `json_document` of each record, with the separator between them."""
+    place = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
+    form = place.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
+    headers = map(json_text, map(_json_headers, records.headers)) if any(records.headers) else repeat("[]")
+    keys, values = _json_texts(records.keys), _json_texts(records.values)
+    documents = map(form.__mod__, zip(records.offsets, records.timestamps_ms, keys, values, headers, strict=False))
+    return escape_late_controls(separator.join(documents)).encode()
+
+
+def _json_texts(contents: Contents) -> list[str]:
+    if contents.count(None) == len(contents):
+        return ["null"] * len(contents)
+    try:
+        return list(map(encode_basestring, map(bytes.decode, cast("Sequence[bytes]", contents))))
+    except (TypeError, UnicodeDecodeError):  # a null, or bytes that are no text
+        return [json_text(json_value(content)) for content in contents]
+
+
+def _json_headers(headers: Headers) -> list[dict[str, Any]]:
+    return [{"name": name, "value": json_value(value)} for name, value in headers]
 
 
 def json_value(content: bytes | None) -> Any:
@@ -112,20 +184,15 @@ def json_value(content: bytes | None) -> Any:
         return {"base64": base64.b64encode(content).decode()}
 
 
-def parse_records(topic: str, records: Iterable[dict[str, Any]]) -> list[ConsumedRecord]:
-    """Parse the records in an answer of the HTTP API."""
-    return [
-        ConsumedRecord(
-            topic,
-            record["partition_id"],
-            record["offset"],
-            record["timestamp"],
-            _data(record["key"]),
-            _data(record["value"]),
-            tuple((header["name"], _decode_base64(header["value"])) for header in record["headers"]),
-        )
-        for record in records
-    ]
+def parse_records(topic: str, partition: int, records: Sequence[dict[str, Any]]) -> ConsumedRecords:
+    """Parse the records of one partition in an answer of the HTTP API."""
+    offsets, timestamps_ms, keys, values, headers = (
+        list(map(itemgetter(name), records)) for name in ("offset", "timestamp", "key", "value", "headers")
+    )
+    if any(headers):
+        headers = [[(header["name"], _decode_base64(header["value"])) for header in some] for some in headers]
+    keys, values = list(map(_data, keys)) if any(keys) else keys, list(map(_data, values))
+    return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
 
 
 def _data(data: dict[str, Any] | None) -> bytes | None:

@@ -79,7 +79,13 @@ def terminal_columns() -> int | None:
 
 def json_text(document: object, *, indent: int | None = None) -> str:
     """Return the document as JSON, with escapes for the control characters that JSON allows and terminals obey."""
-    text = json.dumps(document, ensure_ascii=False, indent=indent)
+    return escape_late_controls(json.dumps(document, ensure_ascii=False, indent=indent))
+
+
+def escape_late_controls(text: str) -> str:
+    """Return JSON with escapes in place of DEL and the control characters after it."""
+    if text.isascii() and "\x7f" not in text:
+        return text
     return _LATE_CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 

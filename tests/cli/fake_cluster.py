@@ -9,7 +9,7 @@ from typing import Any, Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from tests.cli.fake_replication import FakeReplication
-from wire.record_batch import iterate_batches
+from wire.record_batch import build_batch, iterate_batches
 
 Answer = tuple[int, Any]
 Rule = Callable[[str, str], Answer | str | None]
@@ -46,11 +46,13 @@ class FakeCluster:
                 if found == "drop":
                     self.close_connection = True
                     return
-                status, document = found
+                status, document, *headers = found
                 is_text = isinstance(document, bytes)
                 content = document if is_text else b"" if document is None else json.dumps(document).encode()
                 self.send_response(status)
                 self.send_header("Content-Length", str(len(content)))
+                for name, value in headers:
+                    self.send_header(name, str(value))
                 self.end_headers()
                 self.wfile.write(content)
 
@@ -145,6 +147,8 @@ class FakeCluster:
             return self._consume(name, document)
         partition, _, what = rest.removeprefix("/partitions/").partition("/")
         log = self.topics[name][int(partition)]
+        if what == "records" and method == "GET":
+            return self._batches(int(partition), log, int(query["offset"]))
         if what == "records":
             return self._append(name, int(partition), log, body)
         earliest = log[0]["offset"] if log else 0
@@ -202,6 +206,19 @@ class FakeCluster:
                 self.add_record(name, partition, (record.value or b"").decode(errors="replace"), key=key)
         return 200, {"base_offset": first, "last_offset": len(log) - 1, "timestamp": -1}
 
+    def _batches(self, partition: int, log: list[dict[str, Any]], offset: int) -> Any:
+        """Up to three batches of 100 records, from the one with the offset on."""
+        lost_from, lost_to = self.damaged.get(partition, (0, 0))
+        if partition in self.leaderless or lost_from <= offset < lost_to:
+            return 503 if partition in self.leaderless else 500, {"message": "it can't be read"}
+        first = offset - offset % 100
+        end = min(first + 300, lost_from if offset < lost_from else len(log), len(log))
+        fields = [
+            (r["key"] and r["key"]["data"].encode(), r["value"]["data"].encode(), (), r["timestamp"]) for r in log
+        ]
+        body = b"".join(build_batch(fields[at : min(at + 100, end)], base_offset=at) for at in range(first, end, 100))
+        return 200, body, ("Stream-Next-Offset", end), ("High-Watermark", len(log))
+
     def _consume(self, name: str, document: Any) -> Answer:
         parts: list[dict[str, Any]] = []
         left = document["max_poll_records"]
@@ -217,8 +234,6 @@ class FakeCluster:
             lost_from, lost_to = self.damaged.get(partition, (0, 0))
             if lost_from <= offset < lost_to:
                 lost = {"partition_id": partition, "error_code": 50002, "message": "damaged", "next_offset": lost_to}
-                if len(document["offsets"]) == 1:
-                    return 500, lost
                 parts.append(lost)
                 continue
             records = [record for record in log if record["offset"] >= offset][:left]
@@ -230,4 +245,6 @@ class FakeCluster:
             parts.append(
                 {"partition_id": partition, "next_offset": following, "high_watermark": len(log), "records": records}
             )
+        if all("error_code" in part for part in parts):
+            return 503 if parts[0]["error_code"] == 50003 else 500, parts[0]
         return 200, {"partition_data_list": parts}

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from cli.records.record_format import ConsumedRecord, template
+from cli.records.record_format import ConsumedRecords, template
 from cli.terminal.offsets import Point, Span, parse_span
 
 NOW_MS = 1_700_000_000_000
@@ -120,7 +120,7 @@ def test_a_template_prints_its_fields(kraft, cluster):
 
 
 def test_values_are_printed_as_bytes():
-    record = ConsumedRecord("t", 1, 2, 3, None, b"\xff\0", (("h", b"\xfe"), ("n", None)))
+    record = ConsumedRecords("t", 1, [2], [3], [None], [b"\xff\0"], [(("h", b"\xfe"), ("n", None))])
     assert b"\xff\0|-1|h=\xfe,n=\n" == template(r"%v|%K|%h\n")(record)
     assert b"\xff\0\n" == template(r"%v\n")(record)
 

@@ -6,7 +6,8 @@ import threading
 
 import pytest
 
-from cli.records.line_source import LINE_BYTES_MAX, RUN_RECORDS, LineFormat, runs
+from cli.records.line_runs import RUN_RECORDS
+from cli.records.line_source import LINE_BYTES_MAX, LineFormat, runs
 from cli.terminal.failure import Failure
 from wire.partitioner import partition_for_key
 

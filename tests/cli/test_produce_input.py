@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.records.line_source import Line, LineFormat, Splitter, runs
+from cli.records.line_runs import Line
+from cli.records.line_source import LineFormat, Splitter, runs
 from cli.records.record_documents import DocumentFormat
 from cli.records.record_format import ConsumedRecord, json_document
 from cli.terminal.failure import Failure

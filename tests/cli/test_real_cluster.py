@@ -35,6 +35,19 @@ def test_ten_thousand_lines_go_in_and_come_out_byte_for_byte(cluster):
     assert sorted(lines) == sorted(found.removesuffix(b"\n").split(b"\n"))
 
 
+def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
+    """The whole comes as record batches, and parts of less than 10,000 records come as JSON."""
+    cluster.run("topic", "create", "backlog", "-p", "1")
+    at = ("-b", cluster.address)
+    lines = b"".join(b"key-%d:v\xc3\xa9 %d\n" % (i % 7, i) for i in range(2600))
+    for options in ([], ["-K", ":", "-z", "zstd"], ["-H", "a=b"], ["-K", ":", "--null-marker", "key-3"]):
+        assert 0 == kraft("produce", "backlog", *at, *options, stdin=lines).code
+    whole, *parts = (
+        kraft("consume", "backlog", *at, "-o", span, "--format", "ndjson").out for span in ("5:", "5:6000", "6000:")
+    )
+    assert (4 * 2600 - 5, "".join(parts)) == (whole.count("\n"), whole)
+
+
 def test_keys_headers_and_compression_arrive(cluster):
     cluster.run("topic", "create", "typed", "-p", "3")
     cluster.run("produce", "typed", "-K", ":", "-H", "a=b", "-z", "zstd", stdin=b"k:v\nk:w\n")

@@ -1,0 +1,44 @@
+"""Converts the record batches of a fetch to what `kraft consume` prints. Pure.
+
+Its imports take as long as thousands of records in JSON, so the consumer imports it only for a backlog.
+"""
+
+from collections.abc import Iterator
+
+from cli.records.record_format import ConsumedRecords
+from wire.errors import RefusedError
+from wire.record_batch import Record, iterate_batches
+from wire.record_columns import RECORDS_MIN, Columns, parse_columns
+
+
+class UnreadableBatchError(Exception):
+    """The records of a batch are invalid; all before it were yielded."""
+
+
+def records_in(data: bytes, topic: str, partition: int) -> Iterator[ConsumedRecords]:
+    """Yield the records of the batches in order: those of a large batch by themselves, those of small ones together."""
+    for columns in _columns_in(data):
+        yield ConsumedRecords(topic, partition, *columns)
+
+
+def _columns_in(data: bytes) -> Iterator[Columns]:
+    small: list[Record] = []
+    is_readable = True
+    try:
+        for batch in iterate_batches(data):
+            is_small = batch.record_count < RECORDS_MIN
+            if small and (batch.compression or not is_small):  # what is compressed may be large
+                yield Columns.of(small)
+                small = []
+            if is_small:
+                small += batch.records()
+            elif (columns := parse_columns(batch)) is not None:
+                yield columns
+            else:
+                yield Columns.of(batch.records())
+    except RefusedError:
+        is_readable = False
+    if small:
+        yield Columns.of(small)
+    if not is_readable:
+        raise UnreadableBatchError

@@ -1,0 +1,158 @@
+"""`kraft produce` and `consume` handle many records at once, with the results of handling each by itself."""
+
+import json
+import random
+
+import pytest
+
+from cli.records.batch_reads import UnreadableBatchError, records_in
+from cli.records.line_source import LineFormat, runs
+from cli.records.record_format import ConsumedRecord, ConsumedRecords, json_document, json_documents, template
+from cli.terminal.failure import Failure
+from cli.terminal.plain_text import printable_lines
+from wire.compression import Compression
+from wire.record_batch import HEADER_BYTES, build_batch, iterate_batches
+
+CONTENTS = [b"text", b"a%sb", b'"\\\n\t\x1b', b"\x7f", "é\x85\u2028😀".encode(), b"", b"\xff\0", b"\xed\xa0\x80", None]
+
+
+def runs_line_by_line(texts, parser, records_max, bytes_max):
+    run = []
+    for number, text in enumerate(texts, 1):
+        run += filter(None, [parser.parse(number, text)])
+        if len(run) == records_max or sum(len(line.key or b"") + len(line.value or b"") for line in run) >= bytes_max:
+            yield run
+            run = []
+    yield from filter(None, [run])
+
+
+def until_failure(found):
+    taken = []
+    try:
+        for run in found:
+            taken.append(list(run))  # noqa: PERF401 - those before a failure count
+    except Failure as failure:
+        taken.append(failure.message)
+    return taken
+
+
+def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypatch):
+    chance = random.Random(1)
+    for _ in range(300):
+        records_max, bytes_max = chance.choice([1, 3, 10, 100]), chance.choice([1, 20, 100, 10_000])
+        monkeypatch.setattr("cli.records.line_source.READ_BYTES", chance.choice([7, 50, 10_000]))
+        monkeypatch.setattr("cli.records.line_source.RUN_RECORDS", records_max)
+        monkeypatch.setattr("cli.records.line_runs.RUN_RECORDS", records_max)
+        monkeypatch.setattr("cli.records.line_runs.RUN_BYTES", bytes_max)
+        key, separator = chance.choice([(None, None), (b"", None), (b"k", None), (None, b":"), (None, b"::")])
+        parser = LineFormat(key, separator, chance.choice([None, None, b"-", b"k"]))
+        usual, rare = [b"a::b", b"::", b"key::" + b"v" * 30, b"a:::b::"], [b"", b" ", b"-", b"-::v", b"a::-", b"bad"]
+        texts = chance.choices(usual + rare, [20] * len(usual) + [1] * len(rare), k=chance.randrange(40))
+        (tmp_path / "lines").write_bytes(b"".join(text + b"\n" for text in texts))
+        with (tmp_path / "lines").open("rb") as file:
+            found = until_failure(runs(file.fileno(), parser))
+        assert until_failure(runs_line_by_line(texts, parser, records_max, bytes_max)) == found
+
+
+def some_records(chance):
+    keys, values = (chance.sample(CONTENTS, chance.randrange(1, 4)) for _ in range(2))
+    headers = chance.choice([[()], [(), (("n", None), ("é\x7f", b"\xff"))]])
+    fields = [
+        (offset, chance.randrange(-5, 1 << 42), chance.choice(keys), chance.choice(values), chance.choice(headers))
+        for offset in range(7, chance.randrange(8, 14))
+    ]
+    return [ConsumedRecord("t", 3, *one) for one in fields], ConsumedRecords("t", 3, *zip(*fields, strict=True))
+
+
+def test_documents_are_those_of_single_records():
+    chance = random.Random(2)
+    for _ in range(300):
+        singles, records = some_records(chance)
+        assert b",\n".join(map(json_document, singles)) == json_documents(records, ",\n")
+
+
+@pytest.mark.parametrize("show", [bytes, printable_lines])
+def test_a_template_prints_the_fields_of_each_record(show):
+    chance = random.Random(3)
+    formatter = template(r"%t %p %o %T %k%v %K %V %h%%\n", is_for_terminal=show is printable_lines)
+    for _ in range(200):
+        singles, records = some_records(chance)
+        expected = b""
+        for _topic, _partition, offset, timestamp_ms, key, value, headers in singles:
+            lengths = [-1 if content is None else len(content) for content in (key, value)]
+            pairs = show(b",".join(name.encode() + b"=" + (content or b"") for name, content in headers))
+            contents = show(key or b"") + show(value or b"")
+            expected += b"t 3 %d %d %b %d %d %b%%\n" % (offset, timestamp_ms, contents, *lengths, pairs)
+        assert expected == formatter(records)
+
+
+def test_batches_of_all_sizes_give_their_records_in_order_up_to_an_invalid_one():
+    chance, data, offset = random.Random(4), b"", 0
+    for count in [*chance.choices([1, 2, 31, 32, 100], k=40), 1]:
+        values = chance.choice([CONTENTS, [b"text"]])
+        records = [(None, chance.choice(values), (), 5) for _ in range(count)]
+        data += build_batch(records, base_offset=offset, compression=chance.choice([Compression.NONE, Compression.LZ4]))
+        offset += count + chance.randrange(2)
+    invalid = build_batch([(None, b"v", (), 5)] * 40, base_offset=offset)
+    invalid[HEADER_BYTES] += 2
+    found = []
+    with pytest.raises(UnreadableBatchError):
+        found.extend(
+            pair for some in records_in(data + invalid, "t", 0) for pair in zip(some.offsets, some.values, strict=True)
+        )
+    assert [(record.offset, record.value) for batch in iterate_batches(data) for record in batch.records()] == found
+
+
+@pytest.fixture
+def backlog(cluster, monkeypatch):
+    """Topic `a` with two partitions of 1,000 records, which count as a backlog."""
+    monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 300)
+    cluster.add_topic("a", 2)
+    for number in range(2000):
+        cluster.add_record("a", number % 2, f"v{number}", key=f"k{number}")
+    return cluster
+
+
+def offsets_by_partition(ended):
+    documents = [json.loads(line) for line in ended.out.splitlines()]
+    assert all(f"v{2 * one['offset'] + one['partition_id']}" == one["value"] for one in documents)
+    return [[one["offset"] for one in documents if one["partition_id"] == partition] for partition in (0, 1)]
+
+
+def fetches_of_batches(cluster):
+    return sum(method == "GET" and "/records?" in target for method, target in cluster.requests)
+
+
+@pytest.mark.parametrize(("span", "expected"), [("start", range(1000)), ("150:777", range(150, 777))])
+def test_a_backlog_is_fetched_as_batches(kraft, backlog, span, expected):
+    ended = kraft("consume", "a", "-o", span, "--format", "ndjson")
+    assert (0, [list(expected)] * 2, "") == (ended.code, offsets_by_partition(ended), ended.err)
+    assert fetches_of_batches(backlog) >= 4
+
+
+@pytest.mark.parametrize(("limit", "fetches"), [(299, 0), (450, 2)])
+def test_a_limit_ends_a_backlog_and_a_low_one_needs_no_batches(kraft, backlog, limit, fetches):
+    ended = kraft("consume", "a", "-o", "start", "-n", str(limit), "--format", "json")
+    assert (limit, fetches) == (len(json.loads(ended.out)), fetches_of_batches(backlog))
+
+
+def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
+    backlog.damaged = {0: (400, 500)}
+    ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
+    assert (1, [[*range(400), *range(500, 1000)], list(range(1000))]) == (ended.code, offsets_by_partition(ended))
+    assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, going on at 500")
+
+
+def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, monkeypatch):
+    monkeypatch.setattr("cli.consume.UNREADABLE_PAUSE_S", 0)
+
+    def lose_the_leader_meanwhile(_, target):
+        if "/0/records?offset=0&" in target:
+            backlog.leaderless = {1}
+        elif "/0/records?offset=600&" in target:
+            backlog.leaderless = set()
+
+    backlog.rules.append(lose_the_leader_meanwhile)
+    ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
+    assert (0, [list(range(1000))] * 2) == (ended.code, offsets_by_partition(ended))
+    assert "kraft: a partition 1: no leader at the moment; trying again\n" == ended.err
