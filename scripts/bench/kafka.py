@@ -285,7 +285,7 @@ def main() -> None:
     options.add_argument("--partitions", type=int, default=2000, help="of the fetch sessions (default: 2000)")
     options.add_argument("--bare", metavar="FILE", help="be the bare server (the bench starts it itself)")
     options.add_argument("--copy", metavar="FILE", help="be the copy loop (the bench starts it itself)")
-    options.add_argument("--against", metavar="PATH", type=Path, help="only compare produce with that checkout's")
+    options.add_argument("--against", metavar="PATH", type=Path, help="only compare requests with that checkout's")
     chosen = options.parse_args()
     if chosen.bare:
         asyncio.run(serve_bare(Path(chosen.bare)))
@@ -295,7 +295,7 @@ def main() -> None:
         return
     if chosen.against:
         rows = against.compare(chosen.against, directory=chosen.directory, rounds=4 * chosen.rounds, requests=100)
-        show(f"Produce, against {chosen.against}", rows, as_json=chosen.json)
+        show(f"Requests, against {chosen.against}", rows, as_json=chosen.json)
         return
     with cluster(directory=chosen.directory) as made:
         rows = [compare_produce(made, size, rounds=chosen.rounds, seconds=chosen.seconds) for size in SIZES]
