@@ -1,6 +1,6 @@
 """What a partition log returns: results of appends and reads, open transactions, and errors with readable offsets."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from wire.errors import ErrorCode, RefusedError
 
@@ -17,6 +17,10 @@ class AppendResult(NamedTuple):
     size_bytes: int
     timestamp_ms: int
     is_duplicate: bool = False
+
+
+ALL_OFFSETS: Final = 1 << 61
+"""As `max_offsets` of a read: only its bytes limit it."""
 
 
 class LogSlice(NamedTuple):

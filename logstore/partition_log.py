@@ -17,7 +17,7 @@ from logstore.log.replicated_append import check_replicated, start_of_whole_batc
 from logstore.log.retention import delete_records_before, expire_segments
 from logstore.log.rolling import must_roll, roll
 from logstore.log.truncation import truncate_fully_and_start_at, truncate_to
-from logstore.log_answers import AppendResult, LogSlice, OpenTransaction, TimestampOffset
+from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OpenTransaction, TimestampOffset
 from logstore.log_config import TimestampType
 from logstore.segments.segment import NO_TIMESTAMP, PlacedBatch, Segment
 from wire.errors import ErrorCode, RefusedError
@@ -195,15 +195,22 @@ class PartitionLog(LogState):
         at_least_one: bool = True,
         check_crc: bool = True,
         skips_empty: bool = False,
+        max_offsets: int = ALL_OFFSETS,
     ) -> LogSlice:
         """Return about `max_bytes` of whole batches, from the one that holds `offset`, below `upper_offset`.
 
         The first batch may begin below `offset`, and may exceed `max_bytes` if `at_least_one`. `check_crc` costs 1 us
         per 16 KiB; without it the client must check. `skips_empty`, for consumers: leave out the batches that
-        compaction has emptied. Raises OffsetOutOfRangeError with both bounds, and DamagedRangeError with the next
-        intact offset.
+        compaction has emptied. `max_offsets`: end with the batch that reaches so far beyond `offset`.
+        Raises OffsetOutOfRangeError with both bounds, and DamagedRangeError with the next intact offset.
         """
-        return read_slice(self, ReadRequest(offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty))
+        request = ReadRequest(offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty, max_offsets)
+        return read_slice(self, request)
+
+    @property
+    def may_have_holes(self) -> bool:
+        """Whether some offsets may have no record, since the log is or was compacted."""
+        return self.has_cleaner_line
 
     def offset_for_timestamp(self, timestamp_ms: int, *, upper_offset: int) -> TimestampOffset | None:
         """Find the first record at or after `timestamp_ms` below `upper_offset` (ListOffsets)."""

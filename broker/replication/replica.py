@@ -18,7 +18,7 @@ from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, Ou
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.write_admission import check_write
 from logstore.append_rules import CheckedBatches, check_append
-from logstore.log_answers import AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
+from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
@@ -169,14 +169,21 @@ class Replica(ReplicaRole):
     # ---- reading
 
     async def fetch(
-        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, committed_only: bool = False
+        self,
+        offset: int,
+        *,
+        max_bytes: int,
+        min_bytes: int = 1,
+        timeout_ms: int = 0,
+        committed_only: bool = False,
+        max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
         """Whole batches, starting with the one that holds `offset`; at least one if there is one.
 
-        Waits up to `timeout_ms` for `min_bytes`, unless `max_bytes` or the end of a segment limits the answer. Raises
-        RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds) or NOT_LEADER_OR_FOLLOWER.
+        Waits up to `timeout_ms` for `min_bytes`, unless a maximum or the end of a segment limits the answer.
+        Raises RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds) or NOT_LEADER_OR_FOLLOWER.
         """
-        fetched = self.fetch_now(offset, max_bytes=max_bytes, committed_only=committed_only)
+        fetched = self.fetch_now(offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets)
         deadline_ms = self._context.clock.monotonic_ms() + timeout_ms
         while len(fetched.slice.data) < min(min_bytes, max_bytes):
             if fetched.slice.next_offset < (fetched.last_stable_offset if committed_only else fetched.high_watermark):
@@ -185,7 +192,9 @@ class Replica(ReplicaRole):
             threshold = max(self.high_watermark, offset) + 1
             if not await self._wait_for_more(threshold, left_ms):
                 break
-            fetched = self.fetch_now(offset, max_bytes=max_bytes, committed_only=committed_only)
+            fetched = self.fetch_now(
+                offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets
+            )
         return fetched
 
     async def _wait_for_more(self, threshold: int, timeout_ms: float) -> bool:
@@ -204,10 +213,12 @@ class Replica(ReplicaRole):
         current_leader_epoch: int = NO_EPOCH,
         last_fetched_epoch: int = NO_EPOCH,
         committed_only: bool = False,
+        max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
         """The records from `offset` up to the high watermark, without waiting; an epoch of -1 is not checked.
 
         `committed_only`: up to the last stable offset, with the aborted transactions (see `visible_batches`).
+        `max_offsets`: end with the batch that reaches so far beyond `offset`.
         Raises RefusedError as `fetch`, and FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
         """
         leader = self._require_leader(current_leader_epoch)
@@ -227,6 +238,7 @@ class Replica(ReplicaRole):
             at_least_one=at_least_one,
             lists_aborted=committed_only,
             skips_empty=True,
+            max_offsets=max_offsets,
         )
 
     def fetch_as_follower(
@@ -309,6 +321,7 @@ class Replica(ReplicaRole):
         check_crc: bool = True,
         lists_aborted: bool = False,
         skips_empty: bool = False,
+        max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
         log = self.log
         self.counts.fetches += 1
@@ -322,6 +335,7 @@ class Replica(ReplicaRole):
                 at_least_one=at_least_one,
                 check_crc=check_crc,
                 skips_empty=skips_empty,
+                max_offsets=max_offsets,
             )
             aborted = log.aborted_transactions(offset, found.next_offset) if lists_aborted else ()
         except RefusedError as refused:

@@ -1,8 +1,9 @@
 """Read a partition log: whole batches by offset, one record by timestamp.
 
 A read finds the segment and the position of an offset, makes one pread of bounded size, and checks that the bytes are
-batches in order. Positions where reads ended are remembered, so that sequential reads need no index. For those the disk
-also fetches the next bytes in advance: the loop that reads also appends, and must not wait for the disk.
+batches in order. A read of a few offsets estimates their bytes from its first batch, and reads more if that was too
+little. Positions where reads ended are remembered, so that sequential reads need no index. For those the disk also
+fetches the next bytes in advance: the loop that reads also appends, and must not wait for the disk.
 Raises OffsetOutOfRangeError outside the log, and DamagedRangeError with the next intact offset.
 
 Compaction leaves batches without records, which followers need (S13). Consumers do not get them: kafka-go never moves
@@ -22,8 +23,15 @@ from crc32c import crc32c
 from logstore.files.disk import read_refusal
 from logstore.log.damage import mark_damaged, note_damage, note_missing_end
 from logstore.log.epoch_repair import has_known_epoch, repair_epochs
-from logstore.log_answers import DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
-from logstore.segments.batch_walk import BASE_OFFSET_BYTES, BATCH_LENGTH_MIN, LENGTH_END, BatchHead, BrokenBatchError
+from logstore.log_answers import ALL_OFFSETS, DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
+from logstore.segments.batch_walk import (
+    BASE_OFFSET_BYTES,
+    BATCH_LENGTH_MIN,
+    LENGTH_END,
+    BatchHead,
+    BrokenBatchError,
+    head_at,
+)
 from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
@@ -35,6 +43,8 @@ if TYPE_CHECKING:
 # base_offset batch_length leader_epoch magic crc attributes last_offset_delta
 _PREFIX: Final = struct.Struct(">qiibIhi")
 _Prefix = tuple[int, int, int, int, int, int, int]
+_Measures = tuple[int, int, int | None, bool]
+"""Of batches: their bytes, the next offset, their leader epoch if all have the same, and whether one has no records."""
 POSITIONS_MAX: Final = 64
 READ_AHEAD_MIN: Final = 128 << 10
 """Bytes closer to the end were written recently, and are in memory."""
@@ -42,6 +52,8 @@ READ_AHEAD_MAX: Final = 2 << 20
 """The greatest read-ahead; it is wasted if the reader stops."""
 SKIP_BYTES: Final = 64 << 10
 """A consumer's read passes batches without records in steps of this size, however little it asks for."""
+GROWTH: Final = 4
+"""A read whose estimate was too small is repeated with so many times the bytes."""
 
 
 class ReadRequest(NamedTuple):
@@ -53,6 +65,7 @@ class ReadRequest(NamedTuple):
     at_least_one: bool
     check_crc: bool
     skips_empty: bool
+    max_offsets: int
 
 
 def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
@@ -63,7 +76,8 @@ def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
     offset = request.offset
     while not found.data and offset < found.next_offset:
         offset = found.next_offset
-        found = _read_once(log, request._replace(offset=offset, max_bytes=SKIP_BYTES, at_least_one=True))
+        step = request._replace(offset=offset, max_bytes=SKIP_BYTES, at_least_one=True, max_offsets=ALL_OFFSETS)
+        found = _read_once(log, step)
     return _read_once(log, request._replace(offset=found.base_offset)) if found.data else found
 
 
@@ -101,25 +115,13 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
     """Read from one segment; None if it holds nothing at or after the offset."""
     offset, max_bytes = request.offset, request.max_bytes
     position = _known_position(log, segment, offset)
-    reads_on = position is not None
+    first: BatchHead | None = None
     if position is None:
-        position = _position(log, segment, offset)
-    if position is None:
-        return None
-    end = _intact_end(segment, position)
-    data_bytes = min(max(max_bytes, HEADER_BYTES), end - position)
-    if reads_on and end - position - data_bytes > READ_AHEAD_MIN:
-        ahead_bytes = min(max(data_bytes, READ_AHEAD_MIN), READ_AHEAD_MAX, end - position - data_bytes)
-        segment.read_ahead(ahead_bytes, position + data_bytes)
-    data = segment.read_at(data_bytes, position)
-    size_bytes, next_offset, epoch, has_empty = _measure_batches(data, position, end, request, segment=segment)
-    if size_bytes == 0 and request.at_least_one:
-        first_bytes = _announced_bytes(data)
-        if first_bytes > len(data):
-            data = segment.read_at(first_bytes, position)
-            if len(data) < first_bytes:
-                raise BrokenBatchError(position, f"{len(data)} bytes of a batch of {first_bytes} can be read")
-            size_bytes, next_offset, epoch, has_empty = _measure_batches(data, position, end, request, segment=segment)
+        first = _first_head(log, segment, offset)
+        if first is None:
+            return None
+        position = first.position
+    data, (size_bytes, next_offset, epoch, has_empty) = _read_batches(segment, request, position, first)
     if size_bytes == 0 or (size_bytes > max_bytes and not request.at_least_one):
         return LogSlice(b"", offset, offset)
     if epoch is None or not has_known_epoch(log, epoch, offset, next_offset):
@@ -130,6 +132,41 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
         size_bytes = len(data)
     base_offset = int.from_bytes(data[:8], "big") if data else offset
     return LogSlice(data if size_bytes == len(data) else memoryview(data)[:size_bytes], base_offset, next_offset)
+
+
+def _read_batches(
+    segment: Segment, request: ReadRequest, position: int, first: BatchHead | None
+) -> tuple[bytes, _Measures]:
+    """Read and measure the bytes from `position` on. `first` is the header there; None if a read ended there."""
+    end = _intact_end(segment, position)
+    data_bytes = bytes_max = min(max(request.max_bytes, HEADER_BYTES), end - position)
+    enough_offset = min(request.offset + request.max_offsets, request.upper_offset)
+    if request.max_offsets != ALL_OFFSETS:
+        head = first or head_at(segment.read_at(HEADER_BYTES, position), 0, position, end)
+        data_bytes = min(_likely_bytes(head, enough_offset), bytes_max)
+    if first is None and end - position - data_bytes > READ_AHEAD_MIN:
+        ahead_bytes = min(max(data_bytes, READ_AHEAD_MIN), READ_AHEAD_MAX, end - position - data_bytes)
+        segment.read_ahead(ahead_bytes, position + data_bytes)
+    while True:
+        data = segment.read_at(data_bytes, position)
+        size_bytes, next_offset, _, _ = measures = _measure_batches(data, position, end, request, segment=segment)
+        if data_bytes == bytes_max or next_offset >= enough_offset:
+            break
+        data_bytes = min(GROWTH * data_bytes, bytes_max)
+    if size_bytes == 0 and request.at_least_one and (first_bytes := _announced_bytes(data)) > len(data):
+        data = segment.read_at(first_bytes, position)
+        if len(data) < first_bytes:
+            raise BrokenBatchError(position, f"{len(data)} bytes of a batch of {first_bytes} can be read")
+        measures = _measure_batches(data, position, end, request, segment=segment)
+    return data, measures
+
+
+def _likely_bytes(first: BatchHead, enough_offset: int) -> int:
+    """The bytes up to `enough_offset` if the batches after `first` are like it, and somewhat more."""
+    if first.next_offset >= enough_offset:
+        return first.size_bytes
+    further_bytes = (enough_offset - first.next_offset) * first.size_bytes // (first.next_offset - first.base_offset)
+    return 2 * first.size_bytes + further_bytes + further_bytes // 4
 
 
 def _without_empty_batches(data: memoryview, log_end_offset: int) -> bytes:
@@ -156,18 +193,18 @@ def _known_position(log: LogState, segment: Segment, offset: int) -> int | None:
     return None
 
 
-def _position(log: LogState, segment: Segment, offset: int) -> int | None:
-    """The position of the batch that holds `offset`, or of the first after it; None if the segment ends before."""
+def _first_head(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
+    """The header of the batch that holds `offset`, or of the first after it; None if the segment ends before."""
     for gap in segment.gaps:
         if gap.offset <= offset < gap.next_offset:
             raise DamagedRangeError(log.name, offset=gap.offset, next_offset=gap.next_offset)
     head = segment.locate(offset)
     if head is not None:
-        return head.position
+        return head
     if segment.may_have_holes or offset >= segment.next_offset:
         return None
     note_missing_end(log, segment)
-    return _position(log, segment, offset)
+    return _first_head(log, segment, offset)
 
 
 def _remember_position(log: LogState, next_offset: int, segment: Segment, position: int) -> None:
@@ -179,21 +216,16 @@ def _remember_position(log: LogState, next_offset: int, segment: Segment, positi
     log.positions[next_offset] = (segment.base_offset, position)
 
 
-def _measure_batches(
-    data: bytes, position: int, end: int, request: ReadRequest, *, segment: Segment
-) -> tuple[int, int, int | None, bool]:
-    """Measure the whole batches in `data` that end below the upper offset; raises BrokenBatchError.
-
-    Returns their bytes, the next offset, their leader epoch if all have the same, and whether one has no records.
-    """
-    offset, upper_offset = request.offset, request.upper_offset
+def _measure_batches(data: bytes, position: int, end: int, request: ReadRequest, *, segment: Segment) -> _Measures:
+    """Measure the whole batches in `data` that the request wants; raises BrokenBatchError."""
+    offset, upper_offset, enough_offset = request.offset, request.upper_offset, request.offset + request.max_offsets
     check_crc, holes, end_offset = request.check_crc, segment.may_have_holes, segment.next_offset
     at = last_at = 0
     expected, is_after_hole = offset, False
     last_epoch, has_one_epoch, has_empty = 0, True, False
     data_bytes = len(data)
     unpack, view = _PREFIX.unpack_from, memoryview(data)
-    while at + HEADER_BYTES <= data_bytes:
+    while at + HEADER_BYTES <= data_bytes and expected < enough_offset:
         prefix: _Prefix = unpack(data, at)
         base_offset, length, epoch, magic, crc, _, last_delta = prefix
         size_bytes = LENGTH_END + length

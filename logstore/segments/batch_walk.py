@@ -19,6 +19,9 @@ ReadAt = Callable[[int, int], bytes]
 # producer_epoch base_sequence
 HEAD: Final = struct.Struct(">qiibIhiqqqhi")
 _Head = tuple[int, int, int, int, int, int, int, int, int, int, int, int]
+# base_offset batch_length magic last_offset_delta
+_EXTENT: Final = struct.Struct(">qi4xb6xi")
+_Extent = tuple[int, int, int, int]
 LENGTH_END: Final = 12
 BATCH_LENGTH_MIN: Final = HEADER_BYTES - LENGTH_END
 WINDOW_BYTES: Final = 8 << 10
@@ -69,6 +72,37 @@ def walk_heads(
         yield head
         expected_offset = head.next_offset
         position += head.size_bytes
+
+
+def find_head(
+    read_at: ReadAt, position: int, end: int, *, indexed_offset: int, offset: int, walk_bytes_max: int
+) -> BatchHead | None:
+    """Find the batch that holds `offset`, from the one at `position`, which begins or ends with `indexed_offset`.
+
+    This is the quick way through batches in perfect order. None after a hole, at damage and beyond `walk_bytes_max`:
+    `walk_heads` distinguishes those.
+    """
+    window, window_start, last_position = b"", position, position + walk_bytes_max
+    unpack, expected = _EXTENT.unpack_from, -1
+    while position + HEADER_BYTES <= end:
+        at = position - window_start
+        if at + HEADER_BYTES > len(window):
+            window, window_start, at = read_at(min(WINDOW_BYTES, end - position), position), position, 0
+            if len(window) < HEADER_BYTES:
+                return None
+        extent: _Extent = unpack(window, at)
+        base_offset, length, magic, last_delta = extent
+        if base_offset != expected and (expected >= 0 or indexed_offset not in (base_offset, base_offset + last_delta)):
+            return None
+        if magic != 2 or length < BATCH_LENGTH_MIN or last_delta < 0 or base_offset < 0:
+            return None
+        expected = base_offset + last_delta + 1
+        if expected > offset:
+            return head_at(window, at, position, end) if position + LENGTH_END + length <= end else None
+        if position > last_position:
+            return None
+        position += LENGTH_END + length
+    return None
 
 
 def head_at(window: bytes, at: int, position: int, end: int) -> BatchHead:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 from logstore.files.disk import read_refusal, storage_refusal
 from logstore.files.open_files import OpenFile
 from logstore.segments.aborted_transactions import AbortIndex
-from logstore.segments.batch_walk import BrokenBatchError, head_at, scan_batches, walk_heads
+from logstore.segments.batch_walk import BrokenBatchError, find_head, head_at, scan_batches, walk_heads
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.time_index import TimeIndex
 from logstore.storage import OUT_OF_SPACE
@@ -370,6 +370,17 @@ class Segment:
         position = entry[1] if entry else 0
         if position >= self.size_bytes > 0:
             raise _IndexError
+        if entry and not self.gaps:
+            found = find_head(
+                self.read_at,
+                position,
+                self.size_bytes,
+                indexed_offset=self.base_offset + entry[0],
+                offset=offset,
+                walk_bytes_max=INDEX_SLACK * self.index_interval_bytes,
+            )
+            if found is not None and self.base_offset <= found.base_offset < found.next_offset <= self.next_offset:
+                return found
         try:
             for head in self.heads(position, self._base_offset_at(entry) if entry else self.base_offset):
                 if head.next_offset > offset:
