@@ -178,6 +178,10 @@ class RecordBatch:
         """A view of the whole batch."""
         return memoryview(self.source)[self.position : self.position + self.size_bytes]
 
+    def records_at_least(self, start_offset: int) -> int:
+        """The number of records from `start_offset` on; a lower bound if compaction has removed some before it."""
+        return max(self.record_count - max(start_offset - self.base_offset, 0), 0)
+
     def crc_is_valid(self) -> bool:
         view = memoryview(self.source)
         return bool(crc32c(view[self.position + ATTRIBUTES_AT : self.position + self.size_bytes]) == self.crc)

@@ -179,7 +179,7 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
     REQUESTER.set(Identity(node_principal(context.node.broker_id), "", is_node=True))
     count_request_bytes(context.in_flight)
     while at < consumed.start:
-        query = FetchQuery(at, None, GAP_FETCH_BYTES, 1, 0, instance.settings.isolation)
+        query = FetchQuery(at, None, GAP_FETCH_BYTES, 1, 0, instance.settings.isolation, max_records=1)
         try:
             batches = await fetch_batches(context, topic, consumed.partition_id, query, may_forward=True)
             runs, following = records_in(batches, max_records=1)

@@ -12,7 +12,7 @@ import itertools
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import ApiError, topic_not_found
-from api.http.reads.leader_reads import Batches, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches
 from broker.steps import first_results
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ class PullLimits(NamedTuple):
     min_bytes: int
     timeout_ms: int
     isolation: Isolation
+    max_records: int
 
 
 async def pull(
@@ -42,7 +43,7 @@ async def pull(
     """Return the records from these offsets on, by partition, in the order of reading."""
     if not positions:
         return {}
-    found = await _pull_available(context, positions, limits.max_bytes, limits.isolation)
+    found = await _pull_available(context, positions, limits)
     if limits.timeout_ms <= 0 or any(isinstance(one, ApiError) or one.has_moved for one in found.values()):
         return found
     each = limits._replace(max_bytes=max(1, limits.max_bytes // len(positions)))
@@ -57,20 +58,29 @@ async def _no_records_until(event: asyncio.Event) -> None:
     await event.wait()
 
 
-async def _pull_available(
-    context: Context, positions: Mapping[TopicPartition, int], left_bytes: int, isolation: Isolation
-) -> PullResult:
+async def _pull_available(context: Context, positions: Mapping[TopicPartition, int], limits: PullLimits) -> PullResult:
     found: PullResult = {}
+    left_bytes, left = limits.max_bytes, RecordsLeft(limits.max_records)
+
+    async def fetch(one: TopicPartition, share_bytes: int) -> Batches | ApiError | None:
+        if not left.count:
+            return None
+        outcome = await _fetch(
+            context, one, positions[one], PullLimits(share_bytes, 1, 0, limits.isolation, left.count)
+        )
+        if isinstance(outcome, Batches) and len(positions) > 1:
+            left.subtract(outcome)
+        return outcome
+
     order = list(positions)
     turn = next(_turns) % len(order)
     order = order[turn:] + order[:turn]
     for start in range(0, len(order), AT_ONCE):
         some = order[start : start + AT_ONCE]
-        if left_bytes <= 0:
+        if left_bytes <= 0 or not left.count:
             break
-        limits = PullLimits(max(left_bytes // len(some), 1), 1, 0, isolation)
-        batches = await asyncio.gather(*(_fetch(context, one, positions[one], limits) for one in some))
-        found.update(zip(some, batches, strict=True))
+        batches = await asyncio.gather(*(fetch(one, max(left_bytes // len(some), 1)) for one in some))
+        found.update((one, outcome) for one, outcome in zip(some, batches, strict=True) if outcome is not None)
         left_bytes -= sum(len(one.data) for one in batches if isinstance(one, Batches))
     return found
 
@@ -79,7 +89,9 @@ async def _fetch(context: Context, one: TopicPartition, offset: int, limits: Pul
     topic = context.node.image.topic(one.topic)
     if topic is None:
         return topic_not_found(one.topic)
-    wanted = FetchQuery(offset, None, limits.max_bytes, limits.min_bytes, limits.timeout_ms, limits.isolation)
+    wanted = FetchQuery(
+        offset, None, limits.max_bytes, limits.min_bytes, limits.timeout_ms, limits.isolation, limits.max_records
+    )
     try:
         return await fetch_batches(context, topic, one.partition, wanted, may_forward=True)
     except ApiError as error:

@@ -145,9 +145,8 @@ async def _next_records(
             away = await instance.find_positions()
             is_incomplete = bool(away) or instance.lacks_positions
             left_ms = 0 if is_incomplete else int((until_s - loop.time()) * 1000)
-            limits = PullLimits(
-                shape.max_bytes, max(1, instance.settings.fetch_min_bytes), left_ms, instance.settings.isolation
-            )
+            min_bytes = max(1, instance.settings.fetch_min_bytes)
+            limits = PullLimits(shape.max_bytes, min_bytes, left_ms, instance.settings.isolation, shape.max_records)
             positions = {one: at for one, at in instance.positions.items() if one not in blocked}
             pulled = await pull(context, positions, limits, changed)
             parts, newly_blocked = _convert(instance, pulled, positions, shape)
@@ -157,6 +156,8 @@ async def _next_records(
             if parts:
                 instance.names_blocked = True
                 return parts
+            if newly_blocked and not changed.is_set() and len(pulled) < len(positions):
+                continue  # their records have taken the place of those of other partitions
             if loop.time() >= until_s:
                 _raise_blocked(instance, blocked)
                 _raise_if_all_failed({**pulled, **away})

@@ -23,7 +23,7 @@ from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.replies import body_reply
 from api.http.reads.isolation import Isolation, IsolationQuery
-from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, RecordsLeft, fetch_batches
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import (
@@ -112,17 +112,24 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
     positions = _positions(topic, wanted, only, context, query.isolation)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
-    with context.interruptions.interruptible(client_rights()):
-        found = await _fetch_all(context, topic, positions, max_bytes=max_bytes, timeout_ms=query.timeout)
-    _raise_client_error(found)
-    request_bytes().reserve_answer(sum(len(b.data) for b in found.values() if isinstance(b, Batches)))
-    listed = _convert(topic.name, found, form, wanted.max_poll_records)
+    max_records = wanted.max_poll_records
+    for left in RecordsLeft(max_records), RecordsLeft(MAX_INT32):
+        with context.interruptions.interruptible(client_rights()):
+            found = await _fetch_all(context, topic, positions, left, max_bytes=max_bytes, timeout_ms=query.timeout)
+        _raise_client_error(found)
+        request_bytes().reserve_answer(sum(len(b.data) for b in found.values() if isinstance(b, Batches)))
+        listed, is_full = _convert(topic.name, found, form, max_records)
+        if is_full or left.count:
+            break  # else records that cannot be converted have taken the place of those of other partitions
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     return body_reply(_encode(answer))
 
 
-def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> dict[int, ConsumedPartition]:
-    """Convert up to `max_records` records; where some are cut off, `next_offset` points to the first of them."""
+def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> tuple[dict[int, ConsumedPartition], bool]:
+    """Convert up to `max_records` records; also returns whether the answer is full.
+
+    Where some records are cut off, `next_offset` points to the first of them.
+    """
     listed: dict[int, ConsumedPartition] = {}
     errors: list[ApiError] = []
     left, allowance = max_records, Allowance()
@@ -153,7 +160,7 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> di
         )
     if len(errors) == len(found):
         raise errors[0]
-    return listed
+    return listed, left == 0 or allowance.left <= 0
 
 
 def _failure(partition: int, error: ApiError) -> ConsumedPartition:
@@ -185,26 +192,42 @@ def _positions(
         where = dict.fromkeys(range(len(topic.partitions)) if only is None else (only,), everywhere)
     total_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
     max_bytes = max(1, total_bytes // len(where))
-    return {p: FetchQuery(offset, wanted.timestamp, max_bytes, 1, 0, isolation) for p, offset in where.items()}
+    limits = max_bytes, 1, 0, isolation, wanted.max_poll_records
+    return {p: FetchQuery(offset, wanted.timestamp, *limits) for p, offset in where.items()}
 
 
 async def _fetch_all(
-    context: Context, topic: Topic, positions: dict[int, FetchQuery], *, max_bytes: int, timeout_ms: int
+    context: Context,
+    topic: Topic,
+    positions: dict[int, FetchQuery],
+    left: RecordsLeft,
+    *,
+    max_bytes: int,
+    timeout_ms: int,
 ) -> FetchResults:
     """Read the partitions, beginning with another one each time; returns them in the order of reading."""
     found: FetchResults = {}
     answer_by_s = asyncio.get_running_loop().time() + timeout_ms / 1000 + context.settings.fetch_timeout_s
-    fetch = partial(_fetch, context, topic, answer_by_s)
-    left_bytes = max_bytes
-    order = list(positions)
+    order, left_bytes = list(positions), max_bytes
+
+    async def fetch(partition: int, share_bytes: int) -> Batches | ApiError:
+        wanted = positions[partition]
+        if left.count:
+            wanted = wanted._replace(max_bytes=share_bytes, max_records=min(wanted.max_records, left.count))
+        else:
+            wanted = wanted._replace(max_bytes=0)
+        outcome = await _fetch(context, topic, answer_by_s, partition, wanted)
+        if isinstance(outcome, Batches) and len(order) > 1:
+            left.subtract(outcome)
+        return outcome
+
     turn = next(_turns) % len(order)
     order = order[turn:] + order[:turn]
     for start in range(0, len(order), AT_ONCE):
         some = order[start : start + AT_ONCE]
         # Even the smallest fetch returns a whole batch, so nothing more is fetched once the limit is reached.
         each_bytes = max(left_bytes // len(some), 1) if left_bytes > 0 else 0
-        wanted = [positions[partition]._replace(max_bytes=each_bytes) for partition in some]
-        batches = await asyncio.gather(*map(fetch, some, wanted))
+        batches = await asyncio.gather(*(fetch(partition, each_bytes) for partition in some))
         found.update(zip(some, batches, strict=True))
         left_bytes -= sum(len(outcome.data) for outcome in batches if isinstance(outcome, Batches))
     if timeout_ms == 0 or not all(isinstance(b, Batches) and not b.data for b in found.values()):

@@ -26,17 +26,16 @@ def forwarded_isolation(image: Image, isolation: Isolation) -> dict[str, str]:
     return {"isolation": isolation} if image.has_transactions and isolation != READ_COMMITTED else {}
 
 
-def visible_slice(fetched: Fetched, *, max_bytes: int) -> LogSlice:
-    """Return the batches for a reader, at least one if there is one, and where it goes on.
+def visible_slice(fetched: Fetched, *, start_offset: int, max_bytes: int, max_records: int) -> tuple[LogSlice, bool]:
+    """Return the batches for a reader, at least one if there is one, and whether the fetch has more than it takes.
 
     Those of transactions lose their producer, so that a client can write them to another topic.
     """
     kept: list[bytearray | memoryview] = []
-    following = fetched.slice.next_offset
     for batch in visible_batches(fetched):
         max_bytes -= batch.size_bytes
-        if kept and max_bytes < 0:
-            following = batch.base_offset
-            break
+        if kept and (max_bytes < 0 or max_records <= 0):
+            return LogSlice(b"".join(kept), fetched.slice.base_offset, batch.base_offset), True
+        max_records -= batch.records_at_least(start_offset)
         kept.append(without_transaction(batch) if batch.is_transactional else batch.buffer)
-    return LogSlice(b"".join(kept), fetched.slice.base_offset, following)
+    return LogSlice(b"".join(kept), fetched.slice.base_offset, fetched.slice.next_offset), max_records < 0

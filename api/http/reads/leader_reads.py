@@ -3,6 +3,9 @@
 A long poll ends early when the node drains. Every fetch is answered `fetch_timeout_s` after its own timeout at the
 latest, including all retries, whatever happens to the leader (L1). S12: the replica returns only what lies below the
 high watermark. A fetch reads on past markers and aborted records, and they do not end a long poll.
+
+A fetch of `max_records` reads as many offsets. Where an offset may have no visible record, it reads ever more until it
+has seen the visible record after its last one, since the reader goes on there.
 """
 
 from __future__ import annotations
@@ -18,13 +21,15 @@ from api.http.routing.leading import Target, at_leader
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
-from logstore.log_answers import LogSlice, OffsetOutOfRangeError
+from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
+from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32
+from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
     from api.http.routing.context import Context
     from broker.replication.replica import Replica
-    from metadata.image import Broker, Topic
+    from metadata.image import Broker, Image, Topic
 
 ATTEMPT_S_MIN: Final = 0.25
 """The least time for one attempt."""
@@ -32,6 +37,8 @@ SKIP_S_MAX: Final = 0.25
 """How long after its timeout a fetch reads on through aborted records; then it returns how far it has come."""
 SKIP_BYTES: Final = 256 * 1024
 """It reads at least so much of them at a time."""
+GROWTH: Final = 3
+"""A read with too few visible records is repeated with so many times the offsets."""
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
 
@@ -110,6 +117,21 @@ class Batches(NamedTuple):
         }
 
 
+class RecordsLeft:
+    """How many records an answer of several partitions still lacks; a fetch that starts later asks for fewer."""
+
+    __slots__ = ("count",)
+
+    def __init__(self, max_records: int) -> None:
+        self.count = max_records
+
+    def subtract(self, batches: Batches) -> None:
+        if self.count == MAX_INT32:
+            return  # there is no limit
+        for batch in iterate_batches(batches.data):
+            self.count = max(self.count - batch.records_at_least(batches.start_offset), 0)
+
+
 async def fetch_batches(
     context: Context,
     topic: Topic,
@@ -183,33 +205,44 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
 
 
 async def _read_visible(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
+    log, is_limited = replica.log, wanted.max_records != MAX_INT32
+    max_offsets = wanted.max_records if is_limited else ALL_OFFSETS
+    if is_limited and (log.producers.has_transactions or log.may_have_holes):
+        max_offsets += 2  # a marker, and the next batch
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + wanted.timeout_ms / 1000
     step = wanted
     while True:
-        fetched = await _read(context, replica, offset, step)
-        if not (fetched.slice.data and replica.log.producers.has_transactions):
+        fetched = await _read(context, replica, offset, step, max_offsets)
+        if not (fetched.slice.data and (log.producers.has_transactions or (is_limited and log.may_have_holes))):
             return fetched
-        visible = visible_slice(fetched, max_bytes=wanted.max_bytes)
-        if not visible.data:
-            await asyncio.sleep(0)  # other requests come between
-        if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
-            return fetched._replace(slice=visible)
-        offset, left_ms = visible.next_offset, max(0, int((deadline_s - now_s()) * 1000))
-        step = wanted._replace(max_bytes=max(wanted.max_bytes, SKIP_BYTES), timeout_ms=left_ms)
+        visible, has_more = visible_slice(
+            fetched, start_offset=offset, max_bytes=wanted.max_bytes, max_records=wanted.max_records
+        )
+        read_offsets, max_bytes = fetched.slice.next_offset - offset, step.max_bytes
+        if read_offsets >= max_offsets and not has_more:
+            max_offsets = min(GROWTH * read_offsets, ALL_OFFSETS)
+        else:
+            if not visible.data:
+                await asyncio.sleep(0)  # other requests come between
+            if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
+                return fetched._replace(slice=visible)
+            offset, max_bytes = visible.next_offset, max(wanted.max_bytes, SKIP_BYTES)
+        step = wanted._replace(max_bytes=max_bytes, timeout_ms=max(0, int((deadline_s - now_s()) * 1000)))
 
 
-async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
-    fetch = partial(
-        replica.fetch,
-        offset,
-        max_bytes=wanted.max_bytes,
-        min_bytes=wanted.min_bytes,
-        committed_only=wanted.committed_only,
-    )
-    fetched = await fetch()
-    if wanted.timeout_ms > 0 and len(fetched.slice.data) < wanted.min_bytes:
-        return await context.poll(fetch(timeout_ms=wanted.timeout_ms)) or fetched
+async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQuery, max_offsets: int) -> Fetched:
+    max_bytes, min_bytes, timeout_ms = wanted.max_bytes, wanted.min_bytes, wanted.timeout_ms
+    fetch = partial(replica.fetch, offset, committed_only=wanted.committed_only)
+    fetched = await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
+    if timeout_ms == 0 or len(fetched.slice.data) >= min_bytes:
+        return fetched
+    if min_bytes == 1 or max_offsets == ALL_OFFSETS:
+        waiting = fetch(max_bytes=max_bytes, max_offsets=max_offsets, min_bytes=min_bytes, timeout_ms=timeout_ms)
+        return await context.poll(waiting) or fetched
+    # `min_bytes` counts what the log has, however few records the reader takes of it.
+    if await context.poll(fetch(max_bytes=min(min_bytes, max_bytes), min_bytes=min_bytes, timeout_ms=timeout_ms)):
+        return await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
     return fetched
 
 
@@ -220,22 +253,29 @@ def _offsets_only(replica: Replica, start: int) -> Fetched:
     return Fetched(LogSlice(b"", start, start), high_watermark, earliest, end, None, replica.last_stable_offset)
 
 
-async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
-    context, topic, partition, _ = target
+def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
+    """Return the query of an HTTP request to the leader, with only parameters that its release takes."""
     query = {
         "max_bytes": str(wanted.max_bytes),
         "min_bytes": str(wanted.min_bytes),
         "timeout": str(wanted.timeout_ms),
-        **forwarded_isolation(context.node.image, wanted.isolation),
+        **forwarded_isolation(image, wanted.isolation),
     }
+    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION:
+        query["max_records"] = str(wanted.max_records)
     if wanted.timestamp_ms is not None:
         query["timestamp"] = str(wanted.timestamp_ms)
     else:
         query["offset"] = str(wanted.offset)
+    return query
+
+
+async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
+    context, topic, partition, _ = target
     request = context.forwarder.get(
         leader,
         f"/topics/{topic.name}/partitions/{partition}/records",
-        query=query,
+        query=forwarded_query(context.node.image, wanted),
         topic_id=topic.topic_id,
         accept=RECORD_BATCH,
         timeout_s=timeout_s,

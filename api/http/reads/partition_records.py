@@ -76,16 +76,23 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     partition = find_partition(request, topic)
     query = query_of(request, RecordsQuery)
     media_type = negotiate(request, JSON, MSGPACK, NDJSON, RECORD_BATCH)
-    if media_type == RECORD_BATCH and (query.max_records, query.max_value_bytes, query.format) != (None, None, "auto"):
-        raise bad_request(
-            f"max_records, max_value_bytes and format do not go with Accept: {RECORD_BATCH}, which returns whole "
-            "batches: leave them out, and limit the answer with max_bytes"
-        )
+    if media_type == RECORD_BATCH:
+        _check_whole_batches(request, query)
     wanted = fetch_query_of(query, context.settings)
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
     batches = await fetch_batches(context, topic, partition, wanted, may_forward=not is_forwarded(request))
     return _answer(context, (topic.name, partition), batches, media_type, query)
+
+
+def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
+    """Refuse what only applies to records; another node may name `max_records`, since it cuts the batches itself."""
+    cuts_batches = query.max_records is not None and not is_forwarded(request)
+    if cuts_batches or query.max_value_bytes is not None or query.format != "auto":
+        raise bad_request(
+            f"max_records, max_value_bytes and format do not go with Accept: {RECORD_BATCH}, which returns whole "
+            "batches: leave them out, and limit the answer with max_bytes"
+        )
 
 
 def fetch_query_of(query: ReadQuery, settings: HttpSettings) -> FetchQuery:

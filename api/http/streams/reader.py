@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.streams.tails import Tail
+from metadata.integers import MAX_INT32
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -64,14 +65,14 @@ class StreamReader:
         self._failures: dict[int, int] = {}
         self._changed = asyncio.Event()
 
-    async def read(self, max_bytes: int) -> Piece | Gap | None:
+    async def read(self, max_bytes: int, max_records: int = MAX_INT32) -> Piece | Gap | None:
         """Return what comes next; None if there is nothing now. Raises errors that end the stream."""
         self._follow_topic()
         while self._unread:
             at = next(iter(self._unread))
             del self._unread[at]
             try:
-                batches = await self._fetch(at, max_bytes)
+                batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
                 if (gap := self.on_error(at, error)) is not None:
                     return gap
@@ -131,13 +132,13 @@ class StreamReader:
                 self.offsets[at] = EARLIEST
                 self._unread[at] = None
 
-    async def _fetch(self, at: int, max_bytes: int) -> Batches:
+    async def _fetch(self, at: int, max_bytes: int, max_records: int) -> Batches:
         offset = self.offsets[at]
         if isinstance(offset, int):
             recent = self._tails.recent(Tail(self._topic.topic_id, at, offset, self._isolation))
             if recent is not None:
                 return recent
-        query = FetchQuery(offset, None, max_bytes, 1, 0, self._isolation)
+        query = FetchQuery(offset, None, max_bytes, 1, 0, self._isolation, max_records)
         answer_by_s = asyncio.get_running_loop().time() + FETCH_S
         return await fetch_batches(self._context, self._topic, at, query, may_forward=True, answer_by_s=answer_by_s)
 

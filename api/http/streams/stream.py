@@ -42,7 +42,7 @@ from api.http.streams.record_filter import RecordFilter, SearchQuery
 from api.http.streams.search import SEARCH_TURNS, count_records
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
-from metadata.integers import MAX_INT64
+from metadata.integers import MAX_INT32, MAX_INT64
 
 HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
@@ -178,7 +178,7 @@ class RecordStream:
 
     async def _copy_next(self) -> None:
         is_search = self._options.wanted is not None
-        found = await (self._read_slice() if is_search else self._reader.read(PIECE_BYTES))
+        found = await (self._read_slice() if is_search else self._reader.read(PIECE_BYTES, min(self._left, MAX_INT32)))
         if found is None:
             await self._wait()
         elif isinstance(found, Gap):
@@ -194,7 +194,7 @@ class RecordStream:
         held.set_answer(len(batches.data))
         try:
             if (wanted := self._options.wanted) is None:
-                runs, following = records_in(batches, max_records=MAX_INT64)
+                runs, following = records_in(batches, max_records=self._left)
             else:
                 runs, following = await self._request.app[SEARCH_TURNS].matches_in(batches, wanted)
         except ApiError as error:

@@ -35,7 +35,14 @@ from broker.replication.replica_role import ReplicaRole
 from broker.traffic_history import TrafficHistory
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
-from logstore.log_answers import AppendResult, DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
+from logstore.log_answers import (
+    ALL_OFFSETS,
+    AppendResult,
+    DamagedRangeError,
+    LogSlice,
+    OffsetOutOfRangeError,
+    TimestampOffset,
+)
 from logstore.log_config import LogConfig
 from logstore.producers.producer_state import ProducedBatch, ProducerState
 from metadata.access.access_state import AccessControl
@@ -65,6 +72,7 @@ class FakeLog:
         self.batches: list[bytes] = []
         self.log_start_offset = 0
         self.log_end_offset = 0
+        self.may_have_holes = False
         state = ProducerState()
         self.producers = SimpleNamespace(check=state.check, learn=state.learn, has_transactions=False)
         self.led_since = 0
@@ -155,22 +163,22 @@ class FakeReplica:
         return AppendResult(base_offset, self.log.log_end_offset - 1, len(buffer), now_ms)
 
     async def fetch(
-        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, **_isolation
+        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, max_offsets=ALL_OFFSETS, **_
     ) -> Fetched:
         log = self.log
         if not log.log_start_offset <= offset <= log.log_end_offset:
             raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.log_end_offset)
-        found = self._read(offset, max_bytes)
+        found = self._read(offset, max_bytes, max_offsets)
         if len(found.data) < min_bytes and timeout_ms:
             try:
                 async with asyncio.timeout(timeout_ms / 1000), log.grown:
-                    await log.grown.wait_for(lambda: len(self._read(offset, max_bytes).data) >= min_bytes)
+                    await log.grown.wait_for(lambda: len(self._read(offset, max_bytes, max_offsets).data) >= min_bytes)
             except TimeoutError:
                 pass
-            found = self._read(offset, max_bytes)
+            found = self._read(offset, max_bytes, max_offsets)
         return Fetched(found, log.log_end_offset, log.log_start_offset, log.log_end_offset, None, log.log_end_offset)
 
-    def _read(self, offset: int, max_bytes: int) -> LogSlice:
+    def _read(self, offset: int, max_bytes: int, max_offsets: int) -> LogSlice:
         data, following = b"", offset
         for raw in self.log.batches:
             (batch,) = iterate_batches(raw)
@@ -180,7 +188,7 @@ class FakeReplica:
                 if not data:
                     raise DamagedRangeError("t-0", offset=self.log.damaged[0], next_offset=self.log.damaged[1])
                 break
-            if data and len(data) + len(raw) > max_bytes:
+            if data and (len(data) + len(raw) > max_bytes or following >= offset + max_offsets):
                 break
             data += raw
             following = batch.next_offset
