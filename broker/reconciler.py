@@ -19,6 +19,7 @@ from uuid import UUID
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.replication.fetchers import Fetchers
+from broker.replication.kept_copies import KeptCopies
 from broker.replication.log_comparison import LogComparisons
 from broker.replication.replica import Replica
 from kraft.quorum import MetadataQuorum
@@ -66,6 +67,7 @@ class Reconciler:
         self._proofs = directories.proofs
         self._irreplaceable: set[tuple[UUID, int]] = set()
         """Damaged logs whose partition had no complete replica left: its next leader may lack their records."""
+        self._kept_copies = KeptCopies(directories)
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
         self.topic_defaults = topic_defaults
@@ -284,6 +286,8 @@ class Reconciler:
         if self._directories.is_offline(*replica.key):
             leader = None
             self._report_if_counted(replica.key, state)
+        elif self._broker_id in state.in_sync_replicas:
+            self._kept_copies.on_in_sync(replica)
         if leader is not None and leader.broker_id == self._broker_id and leader.epoch == self._broker_epoch:
             self._fetchers.unfollow(replica.key)
             self._proofs.settle(replica.key)
@@ -320,9 +324,7 @@ class Reconciler:
         try:
             if (is_doubted or replica.key in self._irreplaceable) and log.size_bytes:  # S21
                 replica.truncate_to(log.log_start_offset, may_be_committed=True)
-            elif log.damaged_from == log.log_end_offset and log.size_bytes:
-                replica.keep_as_tail()  # it may be from a backup, and the leader may turn out to be empty
-            replica.truncate_fully_and_start_at(log.log_start_offset)
+            self._kept_copies.start_empty(replica)
         except (OSError, RefusedError) as error:
             self._retry_later(replica.key, error)
             return False
@@ -377,6 +379,7 @@ class Reconciler:
         if replica is not None:
             replica.abandon()
         self.comparisons.cancel((topic_id, partition))
+        self._kept_copies.forget((topic_id, partition))
         try:
             if self._proofs.verdict_on((topic_id, partition)) is Verdict.FITS:
                 self._directories.delete(topic_id, partition)

@@ -411,6 +411,11 @@ class LogDirectory:
                     self._flusher.submit(partial(_remove_folders, self._storage, folders))
         return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
 
+    def remove_tail(self, folder: str) -> None:
+        """Delete a partition folder of the cut tails before its time, in the background."""
+        if not self.is_offline:
+            self._flusher.submit(partial(remove_folder, self._storage, folder))
+
     def checkpoint(self) -> None:
         """Write all checkpoints in the background; call it every few seconds."""
         if not self.is_offline:

@@ -286,9 +286,9 @@ class PartitionLog(LogState):
         """
         truncate_to(self, offset, place)
 
-    def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> None:
-        """Remove all records, durably; the next offset is `offset`. `place` is as for `truncate_to`."""
-        truncate_fully_and_start_at(self, offset, place)
+    def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> str | None:
+        """Remove all records, durably; the next offset is `offset`. Returns the folder in `place` that keeps them."""
+        return truncate_fully_and_start_at(self, offset, place)
 
     def delete_records_before(self, offset: int) -> None:
         """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark."""

@@ -283,6 +283,10 @@ class LogDirectories:
         if home is not None:
             home.delete_log(topic_id, partition)
 
+    def remove_tail(self, key: tuple[UUID, int], folder: str) -> None:
+        """Delete a cut tail of this partition, whose records its log has again."""
+        self._homes[key].remove_tail(folder)
+
     def set_unknown_aside(self, topic_id: UUID, partition: int) -> None:
         """Set aside a log that the metadata does not assign to this broker (S21); raises RefusedError, OSError."""
         key = (topic_id, partition)

@@ -230,14 +230,14 @@ class ReplicaRole:
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
         self._context.on_set_aside()
 
-    def keep_as_tail(self) -> None:
-        """As a follower that will copy its log again: move all records to the cut tails (S21)."""
-        self.log.truncate_to(self.log.log_start_offset, place=tail_place(self._context.clock.wall_ms()))
+    def truncate_fully_and_start_at(self, offset: int, *, keeps_as_tail: bool = False) -> str | None:
+        """As a follower: remove all records, which are damaged or beyond retention, and start at `offset`.
 
-    def truncate_fully_and_start_at(self, offset: int) -> None:
-        """As a follower: delete all records, which are damaged or beyond retention, and start at `offset`."""
+        Returns the folder in the cut tails that keeps them, if any.
+        """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        self.log.truncate_fully_and_start_at(offset)
+        place = tail_place(self._context.clock.wall_ms()) if keeps_as_tail else None
+        return self.log.truncate_fully_and_start_at(offset, place=place)
 
     def hold_writes(self) -> None:
         """Refuse writes for the rest of this leader epoch: a successor might not get the last ones."""

@@ -69,8 +69,11 @@ def _locate(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
             note_damage(log, segment, broken)
 
 
-def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -> None:
-    """Remove all records, durably; the next offset is `offset`. They are kept in `place`; None deletes them."""
+def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -> str | None:
+    """Remove all records, durably; the next offset is `offset`. They are kept in `place`; None deletes them.
+
+    Returns the folder that keeps them, if any.
+    """
     kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset
     _sync_names(log)
@@ -85,6 +88,7 @@ def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -
     log.leader_epochs.truncate_from_end(0)
     forget_gaps(log)
     log.disk.write_checkpoints(must_succeed=True)
+    return kept_in
 
 
 def _sync_names(log: LogState) -> None:

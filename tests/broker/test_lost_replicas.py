@@ -94,12 +94,12 @@ async def test_l1_a_damaged_replica_is_truncated_once_there_is_space(tmp_path: P
     monkeypatch.setattr("broker.reconciler.RETRY_S", 0.1)
     truncate, refusals = PartitionLog.truncate_fully_and_start_at, 3
 
-    def truncate_or_refuse(log, offset):
+    def truncate_or_refuse(log, offset, **how):
         nonlocal refusals
         if refusals:
             refusals -= 1
             raise storage_refusal("no space to write the checkpoints")
-        truncate(log, offset)
+        return truncate(log, offset, **how)
 
     monkeypatch.setattr(PartitionLog, "truncate_fully_and_start_at", truncate_or_refuse)
     async with three_nodes(tmp_path, *PATIENT) as three:

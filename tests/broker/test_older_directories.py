@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from logstore.inspection import iterate_folder, list_logs
+from logstore.log.damage import mark_damaged
 from logstore.set_aside import places
 from logstore.storage import PosixStorage
-from metadata.requests import ElectLeadersRequest
-from tests.broker.nodes import leader_on, ready, send, values
+from metadata.requests import ElectLeadersRequest, PartitionName
+from tests.broker.nodes import PATIENT, Three, leader_on, ready, send, three_nodes, values
+from tests.broker.replication.brokers import values_of
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.errors import RefusedError
@@ -72,3 +74,61 @@ async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(t
         assert [b"monday"] == await values(await leader_on(node, topic_id))
     async with alone.running() as node:
         assert [b"monday"] == await values(await leader_on(await ready(node), topic_id))
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
+    tmp_path: Path, monkeypatch, *, has_space: bool
+) -> None:
+    async with three_nodes(tmp_path, *PATIENT) as three:
+        topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
+        written = [b"%d" % n * 1000 for n in range(10)]
+        for value in written:
+            await three.send(topic_id, value)
+        damaged = three.state(topic_id).leader % 3 + 1
+        replica, fetchers = await three.replica(damaged, topic_id), three.nodes[damaged]._fetchers
+        await until(lambda: replica.log.log_end_offset == 10)
+        disk = replica.log.disk
+        with monkeypatch.context() as patch:
+            patch.setattr(fetchers, "follow", lambda *_: None)  # the leader does not answer
+            if not has_space:
+                patch.setattr(type(disk.storage), "free_bytes", lambda *_: disk.reserved_bytes + 5000)
+            mark_damaged(replica.log, 3)
+            await until(lambda: replica.log.damaged_from is None)
+            assert (written if has_space else []) == set_aside(Path(disk.path))
+        three.nodes[damaged]._reconciler.reconcile_soon([replica.key])
+        await three.all_in_sync(topic_id)
+        await until(lambda: not list(Path(disk.path).glob("cut-tails/*/*")))
+        assert written == values_of(replica)
+
+
+async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lacks(tmp_path: Path, monkeypatch) -> None:
+    async with three_nodes(tmp_path, *PATIENT) as three:
+        topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
+        await three.send(topic_id, b"a")
+        leader = three.state(topic_id).leader
+        damaged, lagging = (n for n in (1, 2, 3) if n != leader)
+        await three.nodes[lagging].hand_over()
+        await three.stop(lagging)
+        await three.send(topic_id, b"b")
+        replica = await three.replica(damaged, topic_id)
+        with monkeypatch.context() as patch:
+            patch.setattr(three.nodes[damaged]._fetchers, "follow", lambda *_: None)
+            mark_damaged(replica.log, 0)
+            await until(lambda: replica.log.damaged_from is None)
+            mark_damaged((await three.leading(topic_id)).log, 0)
+            await until(lambda: three.state(topic_id).leader == -1)
+        await three.start(lagging)
+        await elect_uncleanly(three, lagging)
+        await three.send(topic_id, b"c")
+        await three.all_in_sync(topic_id)
+        await until(lambda: damaged in three.nodes[damaged].image.partition(topic_id, 0).in_sync_replicas)
+        await three.nodes[damaged]._reconciler.wait_until_idle()
+        assert ([b"a", b"c"], [b"a", b"b"]) == (values_of(replica), set_aside(Path(replica.log.disk.path)))
+
+
+async def elect_uncleanly(three: Three, leader: int) -> None:
+    request = ElectLeadersRequest(
+        election="UNCLEAN", partitions=(PartitionName(name="pay", partition=0),), leader=leader
+    )
+    assert () == (await three.nodes[leader].admin(request, timeout_s=30)).refusals

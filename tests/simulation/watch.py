@@ -239,18 +239,19 @@ class Watch:
         return truncate_to
 
     def _start_at(self, real: Any) -> Any:
-        def truncate_fully_and_start_at(log: PartitionLog, offset: int, **how: Any) -> None:
+        def truncate_fully_and_start_at(log: PartitionLog, offset: int, **how: Any) -> str | None:
             known = self._shadow(log)
             if known is not None:
                 self.check(known[0].will_start_at, current_process().address, offset)
                 known[1].cutting_to = 0
             try:
-                real(log, offset, **how)
+                kept_in: str | None = real(log, offset, **how)
             finally:  # a full disk may interrupt it
                 if known is not None:
                     known[1].cut()
             if known is not None:
                 known[0].was_truncated(current_process().address)
+            return kept_in
 
         return truncate_fully_and_start_at
 
