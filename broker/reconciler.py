@@ -6,7 +6,7 @@ requested partition is done at once. Invariants:
 - S17: folders belong to topic ids. A folder whose id a caught-up image does not have is deleted, and so is a replica
   that the image assigns to other brokers only.
 - S21: such a folder is set aside instead, unless its directory has proved to be of the image's history.
-- S22: a log that may be of another history is compared with the leader's before it follows.
+- S22: a log is compared with the leader's before it follows, if either may be of another history.
 - S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
 - S18: a damaged replica neither leads nor follows until the image no longer counts on it; then it starts empty.
 - L1: what a full disk refuses is retried, since no event says that it has space.
@@ -18,6 +18,7 @@ from uuid import UUID
 
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
+from broker.replication.divergence import last_record_epoch
 from broker.replication.fetchers import Fetchers
 from broker.replication.kept_copies import KeptCopies
 from broker.replication.log_comparison import LogComparisons
@@ -67,6 +68,8 @@ class Reconciler:
         self._proofs = directories.proofs
         self._irreplaceable: set[tuple[UUID, int]] = set()
         """Damaged logs whose partition had no complete replica left: its next leader may lack their records."""
+        self._compared_epochs: dict[tuple[UUID, int], int] = {}
+        """The leader epoch in which each log was last compared by content."""
         self._kept_copies = KeptCopies(directories)
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
@@ -296,7 +299,7 @@ class Reconciler:
         replica.resign()
         if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
             self._irreplaceable.add(replica.key)
-        if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, state):
+        if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, topic, state):
             self._fetchers.follow(replica, state, leader)
         else:
             self._fetchers.unfollow(replica.key)
@@ -305,7 +308,7 @@ class Reconciler:
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             self._on_failed_replica(key)
 
-    def _may_follow(self, replica: Replica, state: Partition) -> bool:
+    def _may_follow(self, replica: Replica, topic: Topic, state: Partition) -> bool:
         """False while the log is damaged. Once the controller no longer counts on the replica, its log starts empty
         (S18).
 
@@ -315,7 +318,7 @@ class Reconciler:
         log = replica.log
         is_doubted = self._proofs.verdict_on(replica.key) is not Verdict.FITS
         if log.damaged_from is None:
-            return not is_doubted or self._is_compared(replica, state)
+            return not (is_doubted or self._doubts_leader(replica, topic)) or self._is_compared(replica, state)
         is_reported = self._on_damage(replica)
         if not is_reported or self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             return False
@@ -332,15 +335,22 @@ class Reconciler:
         self._irreplaceable.discard(replica.key)
         return log.damaged_from is None
 
+    def _doubts_leader(self, replica: Replica, topic: Topic) -> bool:
+        """Whether a log of another history may have been elected since this one last agreed with a leader."""
+        if (unclean_epoch := topic.unclean_epoch(replica.partition)) < 0 or not replica.log.size_bytes:
+            return False
+        return max(last_record_epoch(replica.log), self._compared_epochs.get(replica.key, -1)) < unclean_epoch
+
     def _is_compared(self, replica: Replica, state: Partition) -> bool:
         """Whether a doubted log may follow: the cluster counts on it only once it was compared or elected (S3)."""
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             self._proofs.settle(replica.key)
             return True
-        self.comparisons.begin(replica, state.leader)
+        self.comparisons.begin(replica, state)
         return False
 
-    def _on_compared(self, key: tuple[UUID, int]) -> None:
+    def _on_compared(self, key: tuple[UUID, int], leader_epoch: int) -> None:
+        self._compared_epochs[key] = leader_epoch
         self._proofs.settle(key)
         self.reconcile_soon([key])
 
@@ -380,6 +390,7 @@ class Reconciler:
             replica.abandon()
         self.comparisons.cancel((topic_id, partition))
         self._kept_copies.forget((topic_id, partition))
+        self._compared_epochs.pop((topic_id, partition), None)
         try:
             if self._proofs.verdict_on((topic_id, partition)) is Verdict.FITS:
                 self._directories.delete(topic_id, partition)

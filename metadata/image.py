@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Annotated
 from uuid import UUID
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, AccessState
@@ -26,6 +26,8 @@ OPERATIONS_METADATA_VERSION = 4
 LATEST_METADATA_VERSION = 4
 LATEST_TRANSACTION_VERSION = 2
 TIMELINES_MAX = 1_000
+EPOCH_STEP = 10**6
+"""A recovery from older metadata raises the epochs of every partition by at least this."""
 
 BrokerIds = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 DirectoryIds = Annotated[tuple[UUID, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
@@ -133,6 +135,15 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     name: bounds.TopicNameField
     partitions: Annotated[tuple[Partition, ...], Meta(min_length=1, max_length=bounds.MAX_PARTITIONS_PER_TOPIC)]
     configs: Configs = {}
+    unclean_epochs: Mapping[bounds.CountField, bounds.EpochField] | UnsetType = UNSET
+    """By partition, the leader epoch of its last unclean election after a recovery; from metadata version 4 on.
+
+    That leader's log may be of another history than the other replicas' logs, with the same leader epochs (S6, S22).
+    """
+
+    def unclean_epoch(self, partition: int) -> int:
+        """The partition's entry in `unclean_epochs`, or -1."""
+        return -1 if isinstance(self.unclean_epochs, UnsetType) else self.unclean_epochs.get(partition, -1)
 
 
 class CommandId(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):

@@ -16,6 +16,7 @@ from broker.replication.replica import Replica
 from kraft.errors import QuorumError
 from kraft.quorum import MetadataQuorum
 from logstore.partition_log import PartitionLog
+from metadata.image import Partition
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import iterate_batches
 
@@ -47,15 +48,16 @@ def batch_at(log: PartitionLog, offset: int) -> BatchIdentity | None:
 class LogComparisons:
     """Compares one log at a time; `run` it as a task."""
 
-    def __init__(self, quorum: MetadataQuorum, *, on_compared: Callable[[Key], None]) -> None:
+    def __init__(self, quorum: MetadataQuorum, *, on_compared: Callable[[Key, int], None]) -> None:
+        """`on_compared` gets the partition, and the leader epoch in which it was compared."""
         self._quorum = quorum
         self._on_compared = on_compared
-        self._wanted: dict[Key, tuple[Replica, int]] = {}
+        self._wanted: dict[Key, tuple[Replica, Partition]] = {}
         self._has_work = asyncio.Event()
 
-    def begin(self, replica: Replica, leader_id: int) -> None:
+    def begin(self, replica: Replica, state: Partition) -> None:
         """Compare this replica, which does not follow meanwhile, with its leader."""
-        self._wanted[replica.key] = replica, leader_id
+        self._wanted[replica.key] = replica, state
         self._has_work.set()
 
     def cancel(self, key: Key) -> None:
@@ -76,7 +78,7 @@ class LogComparisons:
     async def _compare(self, key: Key) -> None:
         if (wanted := self._wanted.get(key)) is None:
             return
-        replica = wanted[0]
+        replica, state = wanted
         try:
             end_offset = await self._common_end(key, wanted)
             if self._wanted.get(key) is not wanted:
@@ -90,11 +92,11 @@ class LogComparisons:
                 return
             logger().warning("log not compared with its leader", log=replica.name, reason=refused.message)
         self.cancel(key)
-        self._on_compared(key)
+        self._on_compared(key, state.leader_epoch)
 
-    async def _common_end(self, key: Key, wanted: tuple[Replica, int]) -> int:
+    async def _common_end(self, key: Key, wanted: tuple[Replica, Partition]) -> int:
         """The end of the last batch that the leader has too, else the log's start."""
-        log, leader_id = wanted[0].log, wanted[1]
+        log, leader_id = wanted[0].log, wanted[1].leader
         common_end = low = log.log_start_offset
         high = log.log_end_offset
         offset = high - 1

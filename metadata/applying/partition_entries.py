@@ -17,13 +17,14 @@ from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
-from metadata.image import Broker, Image, Partition
+from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition
 from wire.errors import ErrorCode, RefusedError
 
 
 def change_partitions(image: Image, index: int, command: ChangePartitions) -> ApplyResult:
     partitions: dict[UUID, list[Partition]] = {}
     changed: dict[UUID, set[int]] = {}
+    unclean_epochs: dict[UUID, dict[int, int]] = {}
     refusals: list[PartitionRefusal] = []
     for change in command.changes:
         try:
@@ -36,7 +37,9 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
             continue
         if change.topic_id not in partitions:
             partitions[change.topic_id] = [*image.topics[change.topic_id].partitions]
-        partitions[change.topic_id][change.partition] = _next(current, change)
+        partitions[change.topic_id][change.partition] = state = _next(current, change)
+        if change.unclean and _may_have_two_histories(image, current):
+            unclean_epochs.setdefault(change.topic_id, {})[change.partition] = state.leader_epoch
         changed.setdefault(change.topic_id, set()).add(change.partition)
     answer = PartitionsChanged(
         index=index, changed=len(command.changes) - len(refusals), refusals=(*command.refused, *refusals)
@@ -45,6 +48,9 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         return ApplyResult(image, NOTHING, answer)
     throttle = command.replication_throttle_bytes_per_s or image.replication_throttle_bytes_per_s
     topics = {t: structs.replace(image.topics[t], partitions=tuple(states)) for t, states in partitions.items()}
+    for topic_id, epochs in unclean_epochs.items():
+        earlier = topics[topic_id].unclean_epochs or {}
+        topics[topic_id] = structs.replace(topics[topic_id], unclean_epochs={**earlier, **epochs})
     return ApplyResult(
         structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle),
         Delta(
@@ -53,6 +59,11 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         ),
         answer,
     )
+
+
+def _may_have_two_histories(image: Image, partition: Partition) -> bool:
+    """Whether the partition went through a recovery, and all nodes can store what follows from that."""
+    return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
 
 
 def _next(current: Partition, change: PartitionChange) -> Partition:

@@ -16,10 +16,9 @@ from msgspec import Meta, Struct
 from metadata import bounds
 from metadata.commands import Recover, RecoveredTopic
 from metadata.deciding.controller import registration_of
-from metadata.image import OPERATIONS_METADATA_VERSION, BrokerIds, Image, Partition, Topic
+from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, BrokerIds, Image, Partition, Topic
 from metadata.requests import RegistrationRequest
 
-EPOCH_STEP: Final = 10**6
 PRODUCER_ID_STEP: Final = 2**32
 INDEX_STEP: Final = 10_000
 """More entries than a voter keeps with its default settings: every voter replaces the commands of the recovery by a

@@ -1,6 +1,7 @@
 """Whole nodes whose directories were put back from a backup delete no record (S21, S22)."""
 
 import shutil
+import struct
 from pathlib import Path
 
 import pytest
@@ -10,11 +11,12 @@ from logstore.log.damage import mark_damaged
 from logstore.set_aside import places
 from logstore.storage import PosixStorage
 from metadata.requests import ElectLeadersRequest, PartitionName
-from tests.broker.nodes import PATIENT, Three, leader_on, ready, send, three_nodes, values
+from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, Three, leader_on, one, ready, send, three_nodes, values
 from tests.broker.replication.brokers import values_of
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.errors import RefusedError
+from wire.record_batch import iterate_batches
 
 
 def set_aside(directory: Path) -> list[bytes]:
@@ -125,6 +127,38 @@ async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lack
         await until(lambda: damaged in three.nodes[damaged].image.partition(topic_id, 0).in_sync_replicas)
         await three.nodes[damaged]._reconciler.wait_until_idle()
         assert ([b"a", b"c"], [b"a", b"b"]) == (values_of(replica), set_aside(Path(replica.log.disk.path)))
+
+
+async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log_of_another_history(
+    tmp_path: Path, monkeypatch
+) -> None:
+    """Both logs have the same leader epochs at the same offsets, so a fetch finds no divergence."""
+    monkeypatch.setattr("metadata.applying.partition_entries.EPOCH_STEP", 0)  # as after a recovery
+    async with three_nodes(tmp_path, FOLLOWS_FOR_LONG) as three:
+        await until(lambda: three.nodes[1].image.timelines)
+        topic_id = await create(three.nodes[1], "pay", replication_factor=2)
+        await until(lambda: len(three.state(topic_id).in_sync_replicas) == 2)
+        await three.send(topic_id, b"common")
+        await three.send(topic_id, b"ours")
+        state = three.state(topic_id)
+        (other,) = {*state.replicas} - {state.leader}
+        log = (await three.replica(other, topic_id)).log
+        segment = Path(log.segments[0].file.path)
+        await three.nodes[other].hand_over()
+        await three.stop(other)
+        last = list(iterate_batches(segment.read_bytes()))[-1]
+        foreign = one(b"else")
+        struct.pack_into(">q", foreign, 0, last.base_offset)
+        struct.pack_into(">i", foreign, 12, last.partition_leader_epoch)
+        segment.write_bytes(segment.read_bytes()[: -len(foreign)] + foreign)
+        await three.stop(state.leader)
+        await three.start(other)
+        await until(lambda: three.state(topic_id).leader == -1)
+        await elect_uncleanly(three, other)
+        await three.start(state.leader)
+        await until(lambda: len(three.state(topic_id).in_sync_replicas) == 2)
+        follower = await three.replica(state.leader, topic_id)
+        assert ([b"common", b"else"], [b"ours"]) == (values_of(follower), set_aside(Path(follower.log.disk.path)))
 
 
 async def elect_uncleanly(three: Three, leader: int) -> None:

@@ -5,11 +5,12 @@ from msgspec import structs
 
 from metadata.answers import DirectoriesJudged
 from metadata.applying.history_entries import with_timeline
+from metadata.codec import encode_snapshot
 from metadata.commands import BeginTimeline, Proposal
-from metadata.deciding.recovery_plan import EPOCH_STEP, PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
+from metadata.deciding.recovery_plan import PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
 from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
-from metadata.image import TIMELINES_MAX
-from metadata.requests import CreateTopicRequest, RegistrationRequest
+from metadata.image import EPOCH_STEP, TIMELINES_MAX
+from metadata.requests import CreateTopicRequest, ElectLeadersRequest, RegistrationRequest
 from metadata.verdicts import Verdict
 from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id
 from wire.errors import RefusedError
@@ -168,3 +169,21 @@ def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice
     for broker_id in replicas:
         world.start(broker_id, incarnation=2)
     assert leader == world.partition("pay").leader
+
+
+@pytest.mark.parametrize("is_recovered", [True, False])
+def test_s22_the_image_notes_an_unclean_election_after_a_recovery_if_all_nodes_can_read_that(world, is_recovered):
+    if is_recovered:
+        for command in plan_for(world, ahead_of(world), {1: (7, 6)}).commands:
+            world.propose(command)
+        for broker_id in (1, 2):
+            world.start(broker_id, incarnation=2)
+    else:
+        world.in_sync("pay", 1)
+    world.die(1)
+    world.ask(ElectLeadersRequest(election="UNCLEAN"))
+    state = world.partition("pay")
+    world.restore()
+    is_noted = is_recovered and bool(world.image.timelines)
+    assert (2, state.leader_epoch if is_noted else -1) == (state.leader, world.image.topic("pay").unclean_epoch(0))
+    assert is_noted == (b"unclean_epochs" in encode_snapshot(world.image))
