@@ -5,8 +5,10 @@ issuing authority, or the certificate of one peer. No extension is demanded that
 or the identifiers of keys. `ssl.create_default_context` does otherwise: before Python 3.13 it trusts roots only, and
 from then on it demands these extensions.
 
-Refused, although Java accepts them: RSA keys below 2048 bits and signatures with SHA-1, which are too weak; and, since
-OpenSSL has no flag for them, expired authorities and certificates whose only purpose is `anyExtendedKeyUsage`.
+Refused, although Java 17 accepts them, since the ssl module could admit them only by giving up other checks: RSA keys
+below 2048 bits and signatures with SHA-1 (a lower security level admits short elliptic keys too), an expired authority
+(the only flag ignores all dates), `anyExtendedKeyUsage` as the only purpose, and certificates of the second authority
+of one name if they lack key identifiers.
 """
 
 import ssl

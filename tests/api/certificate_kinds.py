@@ -69,6 +69,9 @@ _LEAF = issue("node-1", ISSUING, NAMES)
 _LAX_ROOT = issue("lax", None, (AUTHORITY[0], False))
 _ALONE = issue("node-1", None, NAMES)
 _SIBLING = issue("sibling", ROOT, AUTHORITY)
+_EXPIRED_ROOT = issue("expired", None, AUTHORITY, days=-1)
+_NAMESAKE = issue("root", None, AUTHORITY)
+_ANY_USE = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE])
 _BOTH_USES = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
 
 ACCEPTED = {
@@ -91,3 +94,9 @@ REFUSED = {
     "an expired one": (Kind([issue("node-1", ROOT, NAMES, days=-1)], [ROOT]), "certificate has expired"),
 }
 """Java 17 refuses each of these; with a part of OpenSSL's reason."""
+OF_JAVA_ONLY = {
+    "an expired root": (Kind([issue("node-1", _EXPIRED_ROOT, NAMES)], [_EXPIRED_ROOT]), "certificate has expired"),
+    "any use": (Kind([issue("node-1", ROOT, NAMES, (_ANY_USE, False))], [ROOT]), "certificate purpose"),
+    "the second root of a name": (Kind([issue("node-1", ROOT, NAMES)], [_NAMESAKE, ROOT]), "signature failure"),
+}
+"""Java 17 accepts each of these; docs/security.md names them as limits."""

@@ -19,7 +19,7 @@ from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
 from kraft.tls import refused_handshakes
 from kraft.tls.contexts import client_context, server_context
-from tests.api.certificate_kinds import ACCEPTED, NAMES, REFUSED, ROOT, Kind, issue
+from tests.api.certificate_kinds import ACCEPTED, NAMES, OF_JAVA_ONLY, REFUSED, ROOT, Kind, issue
 from tests.api.handshakes import node_tls, refusal
 
 PROJECT = Path(__file__).resolve().parents[2]
@@ -55,9 +55,9 @@ def test_what_java_accepts_is_accepted_on_every_link(tmp_path, monkeypatch, kind
     assert [] == node_tls(files)[1]
 
 
-@pytest.mark.parametrize("kind", REFUSED)
-def test_what_java_refuses_is_refused_on_every_link(tmp_path, monkeypatch, kind):
-    refused, reason = REFUSED[kind]
+@pytest.mark.parametrize("kind", REFUSED | OF_JAVA_ONLY)
+def test_what_java_refuses_and_the_stated_limits_are_refused_on_every_link(tmp_path, monkeypatch, kind):
+    refused, reason = (REFUSED | OF_JAVA_ONLY)[kind]
     found = refusals(refused.write(tmp_path), monkeypatch)
     assert {} == {link: said for link, said in found.items() if reason not in (said or "")}
 
