@@ -47,6 +47,18 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
     await expect(state.get_by_text("The cluster is healthy.")).to_be_visible()
 
 
+async def test_notices_are_shown_as_text_beside_the_state_of_the_cluster(tab, cluster):
+    text = "node 2 has <b>records</b> set aside"
+
+    async def with_a_notice(route):
+        await route.fulfill(json=await (await route.fetch()).json() | {"notices": [text]})
+
+    await tab.route("**/health*", with_a_notice)
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/cluster")
+    await expect(tab.locator(".verdict .warning")).to_have_text(text)
+    await tab.unroute_all(behavior="wait")
+
+
 async def test_an_address_without_a_page_says_so_and_leads_on(tab, cluster):
     for path in ("topics/orders", "constructor"):
         await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/{path}")

@@ -76,6 +76,7 @@ export function open(root) {
       health.healthy
         ? notice("good", element("b", {}, "The cluster is healthy."), "Every partition has a leader, and all replicas are in sync.")
         : notice("bad", element("div", {}, element("b", {}, "The cluster needs help:"), element("ul", {}, reasons))),
+      (health.notices ?? []).map((text) => notice("warning", text)), // a node of an older release sends none
     );
     const alarm = (number, kind) => element("span", { class: number > 0 && `${kind}-text` }, count(number));
     show(
