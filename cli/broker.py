@@ -34,8 +34,8 @@ POLL_S: Final = 0.2
 
 
 def state_of(broker: Mapping[str, Any]) -> str:
-    """`in service`, `fenced` (no heartbeats, or starting) or `stopping`."""
-    return "fenced" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "in service"
+    """`in service`, `down` (fenced: no heartbeats, or starting) or `stopping`."""
+    return "down" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "in service"
 
 
 def _lag_text(row: Mapping[str, Any]) -> str | None:

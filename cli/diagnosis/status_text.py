@@ -18,7 +18,7 @@ from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
 from cli.terminal.rendering import Column, count, fitting_columns, table_lines, terminal_columns
 
-_STATE_COLOURS: Final = {"ready": "green", "down": "red", "fenced": "red"}
+_STATE_COLOURS: Final = {"ready": "green", "down": "red"}
 
 
 def nodes_called_down(reason: str) -> list[int]:
@@ -73,6 +73,7 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
     yield ""
     columns = [column for column in NODES if document["data_dir"] or column.value not in ("pid", "log_file")]
     down = {node_id for reason in document["reasons"] for node_id in nodes_called_down(reason)}
+    down |= {row["node_id"] for row in document["nodes"] if row["state"] == "fenced"}
     nodes = [row | {"state": "down"} if row["node_id"] in down else row for row in document["nodes"]]
     yield from _table(columns, nodes, wide=wide)
     if troubled := document["troubled_partitions"]:

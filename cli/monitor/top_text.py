@@ -73,7 +73,7 @@ _TRAFFIC: Final = (
 )
 NODES: Final = (
     _Column("NODE", lambda row: str(row["node_id"]), to_right=False),
-    _Column("STATE", lambda row: row["state"], to_right=False),
+    _Column("STATE", lambda row: "down" if row["state"] == "fenced" else row["state"], to_right=False),
     _Column("CPU", lambda row: "-" if row["cpu_percent"] is None else f"{row['cpu_percent']:.0f}%"),
     _Column("MEMORY", _size("memory_bytes")),
     _Column("REQ/S", _number("requests_per_s")),

@@ -45,7 +45,8 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
       kraft partition transfer-leader --preferred
       kraft partition transfer-leader orders --unclean
 
-    --preferred elects the first replica of each partition that has another leader.
+    --preferred elects the first replica of each partition that has another leader. Without names it skips, and
+    lists, those whose first replica is down, out of sync or has a full disk.
 
     --unclean elects a replica that is not in sync, for the partitions without a leader: the named ones, those of the
     named topics, or all. Records that it lacks are no longer served, even if consumers have read them. A replica that
@@ -72,10 +73,23 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
         selections = _selections(client, names, prefers_topics=True) if has_topics else list(map(_as_partition, names))
         rows = partitions_of(client, selections)
     done, failures = _elect(client, request, rows)
-    _report(done, rows, "The first replica leads every partition already.")
+    if preferred and not names:
+        _finish_preferred(client, request, done)
+        return
+    _report(done, rows, "")
     if failures:
         outcome = "got no leader" if unclean else "kept their leaders" if len(failures) > 1 else "kept its leader"
         raise Failure(failures_text(failures, outcome))
+
+
+def _finish_preferred(client: HttpClient, request: dict[str, Any], done: list[Row]) -> None:
+    """Report an election for all partitions. It skips those that can't change without a word, so ask for them again."""
+    skipped = [row for row in list_partitions(client) if row["leader_id"] != row["replica_ids"][0]]
+    later, failures = _elect(client, request, skipped) if skipped else ([], [])
+    nothing_text = "No leader changed." if failures else "The first replica leads every partition already."
+    _report([*done, *(row for row in later if row["changed"])], (), nothing_text)
+    if failures:
+        current().notice(f"kraft: {failures_text(failures, 'skipped')}")
 
 
 def _as_partition(text: str) -> Selection:

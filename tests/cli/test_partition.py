@@ -217,6 +217,16 @@ def test_a_leadership_is_transferred(kraft, replication):
     assert (1, True) == (ended.code, "orders-0: broker 3 is not in sync" in ended.err)
 
 
+def test_an_election_for_all_partitions_names_those_that_it_skipped(kraft, replication):
+    replication.place("a", (1, 2), (2, 1), leader_id=2)
+    replication.refused["a", 0] = "broker 1 has a full disk"
+    ended = kraft("partition", "transfer-leader", "--preferred")
+    assert (0, "No leader changed.\n") == (ended.code, ended.out)
+    assert "kraft: 1 partition skipped\nkraft: a-0: broker 1 has a full disk\n" == ended.err
+    replication.refused.clear()
+    assert "leader of 1 partition" in kraft("partition", "transfer-leader", "--preferred").out
+
+
 def test_the_first_replica_becomes_leader_of_all_or_the_named_partitions(kraft, replication):
     replication.place("a", (1, 2), (2, 1))
     replication.place("a-0", (3, 2))
@@ -299,7 +309,7 @@ def test_brokers_are_listed_with_their_replicas(kraft, replication):
     replication.brokers[4]["is_draining"] = True
     lines = kraft("broker", "list").out.splitlines()
     assert "1  in service      1         2" in lines[1]
-    assert ["3", "fenced"] == lines[3].split()[:2]
+    assert ["3", "down"] == lines[3].split()[:2]
     assert ["4", "stopping"] == lines[4].split()[:2]
     assert 4 == len(json.loads(kraft("broker", "list", "--format", "json").out))
 

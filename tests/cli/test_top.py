@@ -88,7 +88,7 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
 @pytest.mark.parametrize("space", [Space(80, 22), Space(60, 12), Space(40, 8), Space(200, 60)])
 def test_a_report_fits_the_screen(space):
     traffic = {"records_in_per_s": 1234567.0, "bytes_in_per_s": 1e9, "bytes_out_per_s": 1e9, "requests_per_s": 12345.0}
-    facts = {"state": "no answer", "cpu_percent": 180.0, "memory_bytes": 7e8, "free_bytes": 8e11}
+    facts = {"state": "fenced", "cpu_percent": 180.0, "memory_bytes": 7e8, "free_bytes": 8e11}
     lag = {"members_count": 3, "lag": 10**9, "lag_growth_per_s": 1e5, "max_lag_topic_name": "t" * 249}
     report = {
         "healthy": False,
@@ -106,6 +106,7 @@ def test_a_report_fits_the_screen(space):
     assert [] == [line for line in shown[1:] if width_of(line) > space.columns and not line.startswith("1,234")]
     assert "  - 0 reason" in shown[1]
     assert any(line.startswith("NODE (") for line in shown)
+    assert space.rows < 20 or ["1", "down"] in [line.split()[:2] for line in shown]
 
 
 def test_text_is_cut_by_the_columns_that_it_takes():
