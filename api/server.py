@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
-from api.full_disk_exit import full_disk_message
+from api.exit_messages import cannot_join_quorum, cannot_listen, full_disk_message
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
@@ -31,7 +31,7 @@ from broker import event_log, log_file
 from broker.access.first_user import create_first_user
 from broker.configuration import descriptors
 from broker.configuration.config import load_config
-from broker.configuration.config_values import ConfigError, format_endpoint, is_loopback
+from broker.configuration.config_values import ConfigError, is_loopback
 from broker.configuration.jaas import jaas_users
 from broker.configuration.meta_properties import (
     Formation,
@@ -200,13 +200,7 @@ def _format(config: NodeConfig, systemd: Systemd) -> None:
         if read_formation(config.node_directory) is None:  # the node joins a cluster
             drop_users(config.node_directory)
     except OSError as error:
-        if (message := full_disk_message(error, config)) is not None:
-            raise StartError(message) from None
-        if error.filename is None:
-            raise StartError(_cannot_listen("peer", format_endpoint(*config.peer_listener), error)) from error
-        raise StartError(
-            f"{error.filename}: {error.strerror}; give the node a data directory that user {os.getuid()} may write to"
-        ) from error
+        raise StartError(cannot_join_quorum(error, config)) from error
 
 
 async def _form_with_others(config: NodeConfig, cluster_id: str, systemd: Systemd) -> None:
@@ -336,7 +330,7 @@ class _Process:
         try:
             await self._node.start_quorum()
         except OSError as error:
-            raise StartError(_cannot_listen("peer", format_endpoint(*config.peer_listener), error)) from error
+            raise StartError(cannot_join_quorum(error, config)) from error
         if self._parent is not None:
             self._parent.take_orders(self._node)
         if self._forms_cluster:
@@ -372,7 +366,7 @@ class _Process:
             try:
                 await listener.start()
             except OSError as error:
-                raise StartError(_cannot_listen("Kafka", str(at), error)) from error
+                raise StartError(cannot_listen("Kafka", str(at), error)) from error
             self._listeners.append(listener)
             advertised[at.name] = Endpoint(public.host, public.port or listener.port)
         return advertised
@@ -397,7 +391,7 @@ class _Process:
             try:
                 await listener.start()
             except OSError as error:
-                raise StartError(_cannot_listen("HTTP", str(at), error)) from error
+                raise StartError(cannot_listen("HTTP", str(at), error)) from error
             self._listeners.append(listener)
 
     async def run(self, *, is_new: bool) -> int:
@@ -501,12 +495,6 @@ class _Process:
         if self._stop_requested.is_set():
             os._exit(128 + number)  # a second signal stops the process at once
         self._stop_requested.set()
-
-
-def _cannot_listen(what: str, where: str, error: OSError) -> str:
-    return (
-        f"can't open the {what} listener {where}: {error.strerror or error}; stop what uses the port or choose another"
-    )
 
 
 def _kafka_settings(config: NodeConfig) -> KafkaSettings:
