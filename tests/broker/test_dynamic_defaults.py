@@ -5,7 +5,8 @@ from pathlib import Path
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from tests.broker.nodes import PATIENT, three_nodes
-from tests.clusters import create, until
+from tests.clusters import create
+from tests.waiting import until
 
 
 async def test_s2_leaders_health_and_restarted_nodes_apply_the_defaults_of_all_brokers(tmp_path: Path) -> None:

@@ -129,6 +129,15 @@ async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lack
         assert ([b"a", b"c"], [b"a", b"b"]) == (values_of(replica), set_aside(Path(replica.log.disk.path)))
 
 
+def forge_last_batch(segment: Path, value: bytes) -> None:
+    """Replace it by one of the same size, offset and leader epoch."""
+    content, forged = segment.read_bytes(), one(value)
+    last = list(iterate_batches(content))[-1]
+    struct.pack_into(">q", forged, 0, last.base_offset)
+    struct.pack_into(">i", forged, 12, last.partition_leader_epoch)
+    segment.write_bytes(content[: -len(forged)] + forged)
+
+
 async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log_of_another_history(
     tmp_path: Path, monkeypatch
 ) -> None:
@@ -146,11 +155,7 @@ async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log
         segment = Path(log.segments[0].file.path)
         await three.nodes[other].hand_over()
         await three.stop(other)
-        last = list(iterate_batches(segment.read_bytes()))[-1]
-        foreign = one(b"else")
-        struct.pack_into(">q", foreign, 0, last.base_offset)
-        struct.pack_into(">i", foreign, 12, last.partition_leader_epoch)
-        segment.write_bytes(segment.read_bytes()[: -len(foreign)] + foreign)
+        forge_last_batch(segment, b"else")
         await three.stop(state.leader)
         await three.start(other)
         await until(lambda: three.state(topic_id).leader == -1)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.faults.harness import Cluster, Node
 from tests.faults.namespaces import Namespaces, has_own_network
+from tests.faults.operator.manual import quoted
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not has_own_network(), reason="no network namespace of its own: see test_namespaces.py")
@@ -80,6 +81,27 @@ def test_clients_of_a_leader_that_does_not_reach_the_controller_find_the_next_on
         assert not any("start" in one for one in reasons(node)), "all of them run"
     cut.network.heal()
     cut.cluster.wait_well("orders", PARTITIONS)
+
+
+def test_a_node_behind_a_cut_link_to_the_controller_does_what_the_manual_says(cut: Cut) -> None:
+    node, controller = cut.others[0], cut.controller
+    partition = cut.led_by(node)
+    cut.cluster.kraft("topic", "create", "single", "-p", "1", "-r", "1")
+    cut.cluster.kraft("partition", "move", "single", "--to", str(node.node_id))
+    write(producer_at(node), partition)
+    cut.cut(node, controller)
+    ends = "{} and {}".format(*sorted((node.node_id, controller.node_id)))
+    said = quoted("A link is cut, or clients wait", "nodes").replace("2 and 3", ends)
+    wait_until(lambda: any(said in reason for reason in reasons(controller)), "health names the link")
+    wait_until(lambda: controller.ask(f"/v3/clusters/-/brokers/{node.node_id}")["is_fenced"], "it is fenced")
+    with node.client(timeout_s=30) as client:
+        assert [(0, "v")] == [*client.poll("orders", partition, 0).records], "it still serves reads"
+        assert (0,) == client.send_batch("single", 0, ("alone",))[0].offsets, "and what it alone has in sync"
+    assert write(producer_at(node), partition) < WRITTEN_S, "it names the next leader"
+    cut.network.heal()
+    cut.cluster.wait_well("orders", PARTITIONS)
+    assert ["v", "v"] == cut.cluster.kraft("consume", "orders", "--from-beginning").split()
+    assert ["alone"] == cut.cluster.kraft("consume", "single", "--from-beginning").split()
 
 
 def test_writes_go_on_without_the_follower_behind_a_cut_link(cut: Cut) -> None:

@@ -96,4 +96,4 @@ def test_a_cluster_with_one_cut_link_is_written_on(own: None, tmp_path: Path):
         sys.executable, "-m", "pytest", *options, str(Path(__file__).with_name("test_cut_link.py")), timeout_s=290
     )
     assert 0 == ran.returncode, ran.stdout + ran.stderr
-    assert "3 passed" in ran.stdout
+    assert "4 passed" in ran.stdout

@@ -16,6 +16,7 @@ from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
 from tests.waiting import wait_until
 
 LAST_RELEASE = "12978a2"
+RELEASE_OF_VERSION_3 = "36f1a8e"
 PROJECT = Path(__file__).resolve().parents[2]
 SNAPSHOT_ENTRIES = 100
 ENTRIES_KEPT = 1000

@@ -1,8 +1,11 @@
 """The recipes of docs/operations.md and docs/backup.md, typed into a shell as they stand there, on real nodes."""
 
+import contextlib
+import errno
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -11,26 +14,13 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
+from tests.faults.client import Client
 from tests.faults.harness import KRAFT
+from tests.faults.operator.manual import quoted, recipe
+from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
-
-DOCS = Path(__file__).resolve().parents[3] / "docs"
-PAGES = (DOCS / "operations.md").read_text() + (DOCS / "backup.md").read_text()
-
-
-def section(heading: str) -> str:
-    return re.split(r"\n#+ ", re.split(rf"(?m)^##+ {re.escape(heading)}$", PAGES)[1])[0]
-
-
-def recipe(heading: str, number: int = 0) -> str:
-    return re.findall(r"(?ms)^```sh\n(.*?)^```$", section(heading))[number]
-
-
-def quoted(heading: str, beginning: str) -> str:
-    """The command in the section's text that begins so."""
-    return re.search(rf"`({beginning}[^`]*)`", section(heading).replace("\n", " "))[1]
 
 
 def day(name: str) -> list[str]:
@@ -144,6 +134,56 @@ def test_a_transaction_that_its_coordinator_has_lost_is_aborted_by_hand(shell):
     shell.expect("monday")
 
 
+def with_faults(calls: FailingCalls, command: str) -> str:
+    try:
+        return f"env {shlex.join(f'{name}={value}' for name, value in calls.environment().items())} {command}"
+    except LookupError as error:
+        pytest.skip(str(error))
+
+
+@pytest.fixture
+def disk_of_node_2(shell):
+    """Three nodes, of which node 2 is stopped. It alone has the topic `single`, and its disk can fail."""
+    shell.begin(3, "kraft topic create single -p 3 -r 1", "kraft partition move single --to 2")
+    shell.write("single", "monday")
+    shell("kraft down --node 2")
+    with contextlib.closing(FailingCalls(shell.folder / "kraft-data/node-2")) as calls:
+        yield calls
+
+
+@pytest.mark.parametrize("fail", [FailingCalls.fail_writes, FailingCalls.fail_syncs])
+def test_after_a_disk_error_others_lead_until_the_disk_is_repaired_and_the_node_restarted(shell, disk_of_node_2, fail):
+    shell(with_faults(disk_of_node_2, "kraft up"))
+    shell.await_status()
+    shell("kraft partition transfer-leader --preferred")
+    fail(disk_of_node_2, DATA, errno.EIO)
+    shell.write("orders", "wednesday")
+    wait_until(lambda: re.search(r"(?m)^ *2 +down", shell("kraft broker list")), "the controller fences it")
+    shell.await_status("node 2")
+    url = json.loads(shell("kraft status --format json", may_fail=True))["nodes"][0]["http"]
+    with Client("127.0.0.1", int(url.rpartition(":")[2]), timeout_s=60) as client:
+        assert 503 == client.get("/v3/clusters/-/topics/single/partitions/0/records?offset=0").status
+    disk_of_node_2.heal()
+    files = "find kraft-data/node-2/data -type f | sort | xargs md5sum"
+    before = shell(files)
+    shell.write("orders", "thursday")
+    shell("kraft topic create later -p 3 -r 2", "kraft down --node 2")
+    assert before == shell(files), "it never writes there again"
+    shell("kraft up")
+    shell.expect("monday", "tuesday", "wednesday", "thursday")
+    shell.expect("monday", topic="single")
+
+
+def test_a_node_whose_metadata_disk_fails_stops_with_exit_code_1(shell, disk_of_node_2):
+    disk_of_node_2.fail_syncs(METADATA, errno.EIO)
+    node = with_faults(disk_of_node_2, "kraft node -c kraft-data/node-2/server.properties")
+    ended = shell(f"{node} 2>&1 || echo exit code $?")
+    assert ("exit code 1", True) == (ended.splitlines()[-1], "node-2/metadata" in ended), ended
+    shell.write("orders", "wednesday")
+    shell("kraft up")
+    shell.expect("monday", "tuesday", "wednesday")
+
+
 def test_the_last_log_directory_is_lost(shell):
     shell.begin(1)
     shell("kraft down", "rm -r kraft-data/node-1/data/*", recipe("A lost log directory"))
@@ -217,6 +257,34 @@ def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
     assert before == sorted(shell(consume).splitlines())
     shell(recipe("Records are set aside", 1))
     wait_until(lambda: "set aside" not in shell("kraft status"), "the notice ends", timeout_s=90)
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_metadata_of_a_cluster_with_logins_is_recovered_by_its_administrator_only(shell, nodes):
+    def attempt(user: str, command: str) -> str:
+        return shell(f"KRAFT_PASSWORD=password-of-{user} {command} --user {user} 2>&1 || echo exit code $?")
+
+    def add(user: str) -> None:
+        shell(f"echo password-of-{user} | kraft user create {user} --new-password-file -")
+        shell(f"kraft acl grant {user} read,write orders")
+
+    shell(f"kraft up -n {nodes} --any-port --secure --host localhost", "kraft topic create orders -p 3")
+    add("alice")
+    shell.write("orders", "monday")
+    shell(recipe("Back up"))
+    add("bob")
+    shell.write("orders", "tuesday")
+    shell("kraft down", "rm -r kraft-data/node-*/metadata")
+    down, copy, up, *recovery = recipe("Restore metadata").splitlines()
+    shell(down, *(copy.replace("node-1", f"node-{n}") for n in range(1, nodes + 1)), up)
+    shell.await_status("kraft quorum recover")
+    refused = attempt("alice", recovery[-1])
+    assert ("alter" in refused.lower(), "exit code" in refused) == (True, True), refused
+    shell(*recovery)
+    shell.expect("monday", "tuesday")
+    assert "tuesday-30" in attempt("alice", "kraft consume orders --from-beginning")
+    assert "exit code" in attempt("alice", "kraft topic create more"), "rights still apply"
+    assert "exit code" in attempt("bob", "kraft consume orders --from-beginning"), "his creation is undone"
 
 
 def test_two_of_three_machines_are_restored(shell):

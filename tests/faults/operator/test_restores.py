@@ -11,12 +11,11 @@ from tests.faults.harness import Cluster, Node
 from tests.faults.operator import advice, backups, checker
 from tests.faults.operator.rounds import OperatorCampaign
 from tests.faults.operator.story import SETTINGS, Story
-from tests.faults.upgrades import unpack
+from tests.faults.upgrades import RELEASE_OF_VERSION_3, unpack
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(500)]
 
-RELEASE_OF_VERSION_3 = "36f1a8e"
 VERSIONS = pytest.mark.parametrize("version", [3, 4])
 
 
