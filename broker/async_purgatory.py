@@ -13,7 +13,7 @@ class AsyncPurgatory:
         self._loop = loop
         self._purgatory = Purgatory()
         self.advance = self._purgatory.advance
-        """Bound once, for every append calls it three times."""
+        """`Purgatory.advance`, bound here once because every append calls it three times."""
         self.count = self._purgatory.count
         self._timer: asyncio.TimerHandle | None = None
 

@@ -1,8 +1,8 @@
 """Hands the partitions on this broker's full disks to in-sync replicas that have space (S19).
 
-It acts on the controller's summary, so the controller knows of the full disk and does not give the partitions back.
-A partition stays if all its in-sync replicas are full. A broker with one full log directory counts as full, since
-other brokers do not know in which of its directories a partition is.
+It acts only when the controller's answer to a heartbeat names the full disk: by then the controller no longer gives the
+partitions back. A partition stays if all its in-sync replicas are full. A broker with one full log directory counts as
+full, since other brokers do not know in which of its directories a partition is.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ class FullDiskHandover:
             await asyncio.sleep(PAUSE_S)
 
     def _successors(self) -> dict[int | None, list[Replica]]:
-        """The partitions that this broker leads on a full disk, by the in-sync replica that would take their writes."""
+        """Return the partitions that this broker leads on a full disk, grouped by the replica that should lead next."""
         image = self._image()
         own = {disk.path: disk for disk in self._disks if disk.broker_id == self._broker_id}
         in_service = {broker.broker_id for broker in image.brokers.values() if broker.in_service}

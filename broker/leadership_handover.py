@@ -111,12 +111,12 @@ class LeadershipHandover:
             self._log.warning("handing over leaderships with writes under way")
 
     async def relieve(self) -> None:
-        """Have others elected while clients wait here."""
+        """Have other brokers elected for this broker's partitions, because it is overloaded and its clients wait."""
         moved = await self.transfer({None: self._reconciler.hold_writes()})
         self._log.warning("requests wait: leaderships handed over", partitions=moved)
 
     async def transfer(self, by_successor: Mapping[int | None, Sequence[Replica]]) -> int:
-        """Have these brokers elected, or any for None; returns how many partitions moved. The others stay here."""
+        """Have each broker elected for its partitions (None: any broker); returns how many partitions moved."""
         held = [replica for replicas in by_successor.values() for replica in replicas]
         for replica in held:
             replica.hold_writes()

@@ -43,7 +43,7 @@ class TopicCounts:
         self.produces = 0
         self.fetches = 0
         self.failed_produces = 0
-        """By this broker's own fault, such as a failed disk; a refused request does not count."""
+        """Produces that failed by this broker's fault, as with a failed disk; refused requests do not count."""
         self.failed_fetches = 0
 
     @property
@@ -118,7 +118,8 @@ class BrokerCounts:
         self.requests: Final[defaultdict[int, RequestTimes]] = defaultdict(RequestTimes)
         """By the API's key; the fetches of followers are `FOLLOWERS`."""
         self.errors: Final[defaultdict[tuple[int, int], int]] = defaultdict(int)
-        """By the API's key and the error code. Like Kafka's, an answer has one for each partition that failed."""
+        """By the API's key and the error code. As in Kafka, an answer counts one error for each partition that
+        failed."""
         self.in_sync_shrinks = 0
         self.in_sync_expands = 0
         self.http_requests = 0
@@ -129,7 +130,8 @@ class BrokerCounts:
         self.metadata_commits = Histogram()
         """From the controller's proposal until a majority has the command on disk and this node has applied it."""
         self.request_bytes: Callable[[], int] = lambda: 0
-        """The memory for Kafka requests and answers under way; the owner of the listeners sets it, and the next."""
+        """Returns the memory that Kafka requests and answers use. The owner of the listeners sets it and
+        `connections`."""
         self.waiting_fetches: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
         """By the name of each Kafka listener."""

@@ -165,7 +165,10 @@ class Node:
 
     @property
     def can_answer_clients(self) -> bool:
-        """False before the broker is first in service: it would name no leaders. True without any usable disk."""
+        """Whether Kafka clients may be answered: not before the broker is in service, when it would name no leaders.
+
+        A registered broker whose disks have all failed never gets into service, and answers nevertheless.
+        """
         return self.is_in_service or (self.broker_epoch is not None and self._directories.all_offline)
 
     # ---- start and stop
@@ -280,7 +283,10 @@ class Node:
             self.failed.set()
 
     def _on_disk_failure(self, partitions: Iterable[tuple[UUID, int]]) -> None:
-        """S19: report replicas as lost if the partition has others; an only replica stays until a restart."""
+        """Report the replicas of a failed disk as lost (S19).
+
+        A partition's only replica waits for a restart instead.
+        """
         partitions = list(partitions)
         self._reconciler.resign(partitions)
         if self._heartbeats is not None:
@@ -288,7 +294,10 @@ class Node:
             self._heartbeats.report_lost("MISSING", [key for key, state in states if state and len(state.replicas) > 1])
 
     def _metadata_version(self) -> int | None:
-        """The cluster's; None until the image has this start, since an older image may be from before an upgrade."""
+        """Return the cluster's metadata version; None until the image has this process's registration.
+
+        An older image may be from before an upgrade.
+        """
         mine = self.image.brokers.get(self.broker_id)
         return self.image.cluster_metadata_version if mine is not None and mine.epoch == self.broker_epoch else None
 

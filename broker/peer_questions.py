@@ -1,7 +1,7 @@
 """What nodes ask each other over the peer link after directories were put back from a backup (S22).
 
-Unlike calls between brokers these need no registration. Their first byte differs from that of a request to the
-controller, which a node of an older release answers with a refusal.
+Unlike calls between brokers these need no registration. Their first byte distinguishes them from requests to the
+controller. A node of an older release does not know that byte, and refuses them.
 """
 
 from typing import Final, TypeVar

@@ -40,7 +40,7 @@ class Waiter:
 
 
 Entry = tuple[int, int, Waiter]
-"""Of a key's heap: threshold and arrival, so that answers leave in the order of offsets."""
+"""An entry of a key's heap, ordered by threshold and then by arrival, so that answers leave in the order of offsets."""
 
 
 class Purgatory:

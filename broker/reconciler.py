@@ -5,11 +5,11 @@ requested partition is done at once. Invariants:
 - S10: a broker leads only under the epoch of this process's registration, never under an earlier one.
 - S17: folders belong to topic ids. A folder whose id a caught-up image does not have is deleted, and so is a replica
   that the image assigns to other brokers only.
-- S21: such a folder is set aside instead, unless its directory has proved to be of the image's history.
+- S21: such a folder is set aside instead if the metadata may be older than the folder, as after a restore.
 - S22: a log is compared with the leader's before it follows, if either may be of another history.
 - S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
 - S18: a damaged replica neither leads nor follows until the image no longer counts on it; then it starts empty.
-- L1: what a full disk refuses is retried, since no event says that it has space.
+- L1: a step that failed on a full disk is retried by a timer, since no event announces free space.
 """
 
 import asyncio
@@ -342,7 +342,10 @@ class Reconciler:
         return max(last_record_epoch(replica.log), self._compared_epochs.get(replica.key, -1)) < unclean_epoch
 
     def _is_compared(self, replica: Replica, state: Partition) -> bool:
-        """Whether a doubted log may follow: the cluster counts on it only once it was compared or elected (S3)."""
+        """Whether a log that may come from a backup can follow now; if not, start to compare it with the leader's.
+
+        It can if it is in sync or eligible, since it only becomes so after a comparison or an election (S3).
+        """
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             self._proofs.settle(replica.key)
             return True

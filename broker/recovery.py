@@ -1,8 +1,8 @@
 """`kraft quorum recover`, and this node's answers to the questions of `peer_questions.py` (S22).
 
-Any node takes the command, registered or not, and passes it to the controller. That one asks all connected nodes for
-their logs, and commits the plan of `metadata/deciding/recovery_plan.py`. An interrupted recovery can be repeated, since
-the cluster is held until its last command.
+Any node takes the command, registered or not, and passes it to the controller. The controller asks all connected nodes
+for their logs, and commits the plan of `metadata/deciding/recovery_plan.py`. An interrupted recovery can be repeated,
+since the controller accepts no other change until the recovery's last command is committed.
 """
 
 import asyncio

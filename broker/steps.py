@@ -11,11 +11,11 @@ from time import perf_counter
 from typing import Any, Final, TypeVar
 
 STEP_S: Final = 0.005
-"""Far below what a client notices, and long enough that the pauses cost nothing."""
+"""The length of a step: far below what a client notices, and long enough that the pauses cost next to nothing."""
 FILTERED_AT_ONCE: Final = 200
 SORTED_AT_ONCE: Final = 2_000
 TASKS_AT_ONCE: Final = 50
-"""New tasks begin in the same turn of the loop, so only so many are made for one turn."""
+"""How many tasks are created between two pauses, since all new tasks begin in the same turn of the loop."""
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -114,7 +114,10 @@ async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Resu
 
 
 async def first_results(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result | None]:
-    """Run them until one has ended, and cancel the others, which have None; both in several turns of the loop."""
+    """Run the coroutines until one has ended, and cancel the others; returns the results, None for the cancelled.
+
+    The tasks are created and cancelled over several turns of the loop.
+    """
     tasks: list[asyncio.Task[Result]] = []
     try:
         for run in runs(coroutines, TASKS_AT_ONCE):
@@ -137,7 +140,7 @@ def _cancel(tasks: list[asyncio.Task[Any]]) -> None:
 
 
 async def in_thread_if(is_long: bool, work: Callable[[], Result]) -> Result:  # noqa: FBT001 - it reads as a sentence
-    """Return the result of work that has no steps, and touches nothing that the loop changes."""
+    """Return the result of `work`, computed in a thread if `is_long`. It must use nothing that the loop changes."""
     return await asyncio.get_running_loop().run_in_executor(None, work) if is_long else work()
 
 

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 HOUR_MS: Final = 3_600_000
 SPAN_MS: Final = 5_000
 MARK_SPANS: Final = 4
-"""A topic's current rate is that since the last mark but one: of the last 20 to 40 s."""
+"""The counts of all topics are read (a mark) every so many spans. A topic's current rate counts from the last mark but
+one, so it covers the last 20 to 40 s."""
 MINUTE_MARKS: Final = 3
 BUSIEST: Final = 100
 AT_ONCE: Final = 1_000
@@ -56,7 +57,7 @@ class TopicsSpan(NamedTuple):
     duration_ms: float
     topics: Mapping[str, TopicTraffic]
     has_all: bool = True
-    """False if there were more topics than those."""
+    """False if `topics` has only the busiest topics."""
 
     def traffic(self, topic: str) -> TopicTraffic | None:
         """Return the topic's traffic; None if it was not among the busiest, and so is not known."""

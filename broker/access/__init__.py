@@ -1,1 +1,1 @@
-"""Who asks, and whether that is allowed: what listeners use to authenticate clients and to check their rights."""
+"""Authentication and authorization: how listeners identify their clients and check their rights."""

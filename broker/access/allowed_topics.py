@@ -11,7 +11,7 @@ from metadata.access.access_state import AccessControl
 
 CLIENTS_MAX: Final = 10_000
 TOPICS_MAX: Final = 1_000
-"""Of one client, give or take a request: a client may name topics that do not exist."""
+"""The most topics that are remembered for one client, which may name any number of topics that do not exist."""
 
 TopicKey = str | int
 """A name, or the `int` of an id, since a UUID itself hashes slowly."""
@@ -34,7 +34,10 @@ class AllowedTopics:
         return self._new(identity) if topics is None or len(topics) > TOPICS_MAX else topics
 
     def _new(self, identity: Identity) -> set[TopicKey]:
-        """Forgotten after the request while everything is allowed to report what would be refused."""
+        """Return an empty set for the client.
+
+        It is kept only while ACLs are enforced, so that reports miss no refusal.
+        """
         topics = set[TopicKey]()
         if self._authorizer.control is AccessControl.ON:
             if len(self._topics) >= CLIENTS_MAX:

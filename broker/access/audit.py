@@ -21,7 +21,7 @@ REPEATED_AFTER_S: Final = 600.0
 SWEEP_S: Final = 60.0
 LINES_A_MINUTE: Final = 100
 LINES_A_CLIENT: Final = 50
-"""In a minute, so that one client's refusals do not hide those of others."""
+"""The most lines a minute for one client, so that its refusals do not hide those of others."""
 REMEMBERED_MAX: Final = 10_000
 LOGGED_NAME_CHARACTERS: Final = 249
 LISTED_MAX: Final = 100
@@ -87,7 +87,7 @@ class Audit:
         *,
         control: AccessControl,
     ) -> None:
-        """An identity may not do this. `control` REPORT: it could do it all the same."""
+        """Count and log that the identity lacks a right. With `control` REPORT the request was served nevertheless."""
         name = name[:LOGGED_NAME_CHARACTERS]
         is_enforced = control is AccessControl.ON
         self._count(

@@ -18,8 +18,10 @@ ALWAYS_OPEN: Final = AccessState(control=AccessControl.OFF)
 
 
 def access_state_of(image: Image) -> AccessState:
-    """The cluster's state. One with topics from before metadata version 2 is open, whatever its nodes' configuration
-    says: the release that it comes from ignored `authorizer.class.name`, and it can have neither users nor ACLs.
+    """Return the cluster's users, ACLs and quotas.
+
+    A cluster that has topics and is below metadata version 2 is open, whatever `authorizer.class.name` says: its
+    earlier release ignored that setting, and it can have neither users nor ACLs.
     """
     return ALWAYS_OPEN if image.topics and not image.access.secret else image.access
 
@@ -51,7 +53,7 @@ class Authorizer:
         """The principals that may have lost rights by the latest change; None: all."""
 
     def observe(self, on_change: Callable[[], None]) -> None:
-        """Call `on_change` after each change, also of users, so that what outlives a request can ask again."""
+        """Call `on_change` after each change of ACLs or users, so that long requests can check rights again."""
         self._observers.append(on_change)
 
     def on_image_change(self, *_: object) -> None:

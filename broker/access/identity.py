@@ -22,5 +22,5 @@ def user_principal(name: str) -> str:
 
 
 def node_principal(node_id: int) -> str:
-    """No ACL can name it, and no user can be called so."""
+    """Return the principal of a node. No ACL can name it, and no user can have its name."""
     return f"Node:{node_id}"

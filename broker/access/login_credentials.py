@@ -47,7 +47,7 @@ class LoginCredentials:
         return mechanism, credentials[mechanism]
 
     def _usual_form(self, state: AccessState, mechanism: ScramMechanism | None) -> _Form:
-        """The most frequent form of credentials; None: among those that passwords are checked against."""
+        """Return the most frequent salt length and iterations of a mechanism, or for None of those for passwords."""
         if self._users is not state.users:
             self._users = state.users
             self._usual = {}

@@ -21,10 +21,10 @@ from metadata.access.scram import credentials_of, is_password
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 1
-"""One checks hundreds of passwords a second, and leaves the other processors to records."""
+"""One thread checks hundreds of passwords a second, and leaves the other processors to the work on records."""
 CHECKS_MAX: Final = 200
 CHECKS_PER_ADDRESS_MAX: Final = 20
-"""A tenth, so that one client that guesses passwords does not keep out others."""
+"""A tenth of all waiting checks, so that a client that guesses passwords does not keep others from logging in."""
 REMEMBERED_MAX: Final = 10_000
 SALT_BYTES: Final = 16
 
@@ -37,7 +37,7 @@ class Passwords:
         self._digest_key = secrets.token_bytes(32)
         self._credentials = LoginCredentials()
         self._right: dict[bytes, bytes] = {}
-        """The stored key that a user and password fit, by a digest of both."""
+        """The passwords that were right: the stored key that each matched, by a digest of user and password."""
         self._running: dict[tuple[bytes, bytes], asyncio.Future[bool]] = {}
         self._by_address: Counter[str] = Counter()
 

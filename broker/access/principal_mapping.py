@@ -2,7 +2,7 @@
 
 Rules are separated by commas, and the first that matches applies: `DEFAULT` takes the whole name,
 `RULE:pattern/replacement/` the replacement, with `L` or `U` at its end in lower or upper case. Patterns are Java's
-regular expressions. What Python writes otherwise is translated, and what it lacks is refused.
+regular expressions. Their syntax is translated to Python's, and a pattern with a feature that Python lacks is refused.
 """
 
 import re
@@ -91,7 +91,7 @@ def _rules(text: str) -> Iterator[Rule]:
 
 
 def _compile(pattern: str) -> re.Pattern[str]:
-    """Java's pattern in Python's words. Classes such as digits are ASCII, and a dot matches no end of a line."""
+    """Translate a Java pattern. As in Java, classes such as digits are ASCII, and a dot matches no end of a line."""
     translated, in_class = [], False
     for match in _PIECE.finditer(pattern):
         piece = match[0]

@@ -22,7 +22,7 @@ from wire.errors import ErrorCode, RefusedError
 REMEMBERED_MAX: Final = 10_000
 """Most measures, and most limits of clients, that a node keeps; a measure takes up to 2 KiB."""
 BRIEF: Final = frozenset((QuotaKey.REQUEST_PERCENTAGE, QuotaKey.CONNECTION_CREATION_RATE))
-"""Above these limits a client waits for one window at a time, as in Kafka."""
+"""A client that exceeds one of these quotas waits for at most one window at a time, as in Kafka."""
 
 
 class Windows(Protocol):
@@ -65,7 +65,7 @@ class QuotaUsage:
         self._waiting: dict[Callable[[], None], None] = {}
 
     def on_image_change(self, image: Image, _: Delta) -> None:
-        """Apply changed quotas at once: who waits because of the former ones need not wait any longer."""
+        """Apply changed quotas at once, and end the waits that the former ones have caused."""
         quotas = image.access.quotas
         if quotas is self._rules.quotas or quotas == self._rules.quotas:
             return
@@ -173,7 +173,10 @@ class QuotaUsage:
         return measure
 
     def _forget_some(self) -> None:
-        """Drop the measures that equal new ones, and if that is not enough a tenth of the others, the oldest."""
+        """Drop the measures without recent use.
+
+        If too many remain, drop the oldest until a tenth of the space is free.
+        """
         now_ms = self._now_ms()
         kept = {name: measure for name, measure in self._measures.items() if not measure.equals_new(now_ms)}
         too_many = max(len(kept) - REMEMBERED_MAX * 9 // 10, 0)

@@ -25,7 +25,7 @@ class ReadRights:
         return losers is None or identity.principal in losers
 
     def check(self, identity: Identity, topic: UUID | str) -> None:
-        """Raise RefusedError unless the client may read the topic; its id may be unknown, which is no secret."""
+        """Raise RefusedError unless the client may read the topic. Any client may learn that a topic id is unknown."""
         if self._authorizer.is_off:
             return
         allowed, key = self._allowed.of(identity), topic if isinstance(topic, str) else topic.int

@@ -65,7 +65,8 @@ class TokenKeys:
         self._reading: asyncio.Task[None] | None = None
         self._next_read: asyncio.TimerHandle | None = None
         self._paid_until_ms = float("-inf")
-        """Each read for an unknown key takes one interval of the time that passes."""
+        """Limits the reads for unknown keys: each moves this time one interval ahead, and it may not run far ahead of
+        now."""
 
     async def find(self, key_id: str | None) -> SigningKey | None:
         """The key of this id; without an id, the only key."""

@@ -107,7 +107,10 @@ class Tokens:
             raise TokenError(f"the token is for another audience than {AUDIENCE_KEY}")
 
     def _check_unexpected_audience(self, audience: str) -> None:
-        """RFC 7519, 4.1.3, refuses it. Older releases accept it, and clients must get one answer from all nodes."""
+        """Refuse a token that names an audience although none is expected (RFC 7519, 4.1.3).
+
+        Below metadata version 4 it is accepted, since older nodes accept it and all nodes must give the same answer.
+        """
         version = self._metadata_version()
         if version is None:
             raise UndecidedTokenError("this node is starting: try again soon")
@@ -140,7 +143,7 @@ def _claims(payload: bytes) -> dict[str, Any]:
 
 
 def _time(claims: dict[str, Any], name: str) -> float:
-    """Seconds since the epoch. NaN would never expire."""
+    """Return a claim's time in seconds since the epoch. NaN is refused, since such a token would never expire."""
     value = claims.get(name)
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) <= TIME_MAX_S:
         raise TokenError(f"the token has no valid time {name}")

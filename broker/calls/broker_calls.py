@@ -25,7 +25,7 @@ from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
 TIMEOUT_S: Final = 8.0
-"""Handlers that wait for replicas give up after five seconds."""
+"""The default timeout of a call. It exceeds the five seconds for which a handler waits for replicas."""
 RELAY_S: Final = 1.0
 """Added to the timeout of a relayed call, so that a silent callee does not end the connection to the third broker."""
 
@@ -69,7 +69,7 @@ class BrokerCalls:
         return await self._call_directly(relay.broker_id, relay, relay.timeout_s)
 
     def _detour_to(self, broker_id: int) -> int | None:
-        """The broker that passes calls on to one that is in service and unreachable; None for the direct way."""
+        """Return a third broker that relays calls to one that is in service but unreachable; else None."""
         if broker_id not in self._unreachable:
             return None
         serving = {broker.broker_id for broker in self._image().brokers.values() if broker.in_service}

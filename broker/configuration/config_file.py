@@ -17,7 +17,8 @@ _SECRET_KEY = re.compile(r"\.(password|secret|jaas\.config|keystore\.key|secret\
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
 _ASSIGNMENT = re.compile(r"(?P<key>(?:[^\s=:\\]|\\.)++)(?P<separator>\s*[=:]\s*|\s*)(?P<value>.*)")
 _KEY_ALONE = re.compile(r"[\w-]+(\.[\w-]+)+")
-"""A line with nothing else sets an empty value. Other such lines may be of a private key, and are never shown."""
+"""A line that has only such a key sets an empty value. Any other line without a separator is never shown in an error,
+since it may be a part of a private key."""
 
 
 class Setting(NamedTuple):

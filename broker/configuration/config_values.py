@@ -20,7 +20,7 @@ _ENDPOINT: Final = re.compile(r"(?P<host>\[[^\]]*\]|[^:/@\[\]]*):(?P<port>\d{1,5
 
 _WITH_LOGIN: Final = re.compile(r"(?P<scheme>\w+://)(?P<user>[^:/]*)(?::(?P<password>.*))?@(?P<place>[^@]*)")
 _AT_IN_PATH: Final = re.compile(r"\w+://([^/]*@)?[^:/@]+(:\d+)?/.*@[\w-]*(/[^@]*)?")
-"""A valid address as it is, whose last `@` is not followed by a domain or a port."""
+"""Matches a URL whose last `@` belongs to its path, and so does not end a password."""
 _ORIGIN: Final = re.compile(r"https?://(?:[a-z0-9_.-]{1,253}|\[[0-9a-f:]+\])(?::[0-9]{1,5})?")
 _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]{1,253}")
 

@@ -22,7 +22,7 @@ from broker.configuration.config_values import (
 from broker.configuration.saved_text import NotTextError, decode_text
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
-"""Of several voters without a CLUSTER_ID, as in `apache/kafka`; a single one makes its own."""
+"""The id of a cluster of several voters without a CLUSTER_ID, as in `apache/kafka`. A single voter makes its own."""
 DATA_DIRECTORY: Final = "/var/lib/kafka/data"
 SECRETS: Final = "/etc/kafka/secrets"
 HTTP_PORT: Final = 8082
@@ -87,7 +87,7 @@ class ContainerSettings:
 
     @property
     def announcement(self) -> str:
-        """The ports that other containers reach, and the host if it publishes them; empty if there are none."""
+        """Return the line that names the ports which other containers reach; empty if there are none."""
         own = (*self.listeners("listeners"), *self.listeners("http.listeners", "http", "https"))
         ports = ", ".join(f"{one.port} ({one.name})" for one in own if one.host in _ALL_ADDRESSES)
         trust = "; they need no login, so publish them only to networks that you trust" * self.has_open_listener

@@ -53,7 +53,7 @@ def _entries(text: str, source: str) -> Iterator[tuple[str, str]]:
 
 
 def _tokens(text: str, source: str) -> Iterator[tuple[bool, str]]:
-    """Signs (True), and words and quoted texts (False); the last is always a sign."""
+    """Yield each token with whether it is punctuation, not a word or a quoted text. The last token is always `;`."""
     for found in _TOKEN.finditer(text):
         if found.lastgroup == "stray":
             raise ConfigError(f"{source}: a quotation mark is not closed")
@@ -65,5 +65,5 @@ def _tokens(text: str, source: str) -> Iterator[tuple[bool, str]]:
 
 
 def _unescaped(escape: re.Match[str]) -> str:
-    """As Java's StreamTokenizer."""
+    """Return the character for an escape, as Java's StreamTokenizer reads it."""
     return chr(int(escape[1], 8)) if escape[1][0] in "01234567" else _ESCAPES.get(escape[1], escape[1])

@@ -1,4 +1,4 @@
-"""Kafka's settings that forbid something. Each of them holds, or is reported as an error: it is never just ignored.
+"""Kafka's settings that forbid something. A node enforces each of them or reports an error: it never just ignores one.
 
 None of them stops a node or changes its listeners, since a file that starts Kafka must start a node.
 """

@@ -55,7 +55,7 @@ _OF_JAVA_STORES: Final = ("ssl.keystore.password", "ssl.truststore.password")
 def without_settled(
     request: AlterBrokerConfigsRequest, config: NodeConfig, broker_configs: Mapping[int, Configs]
 ) -> AlterBrokerConfigsRequest:
-    """The request without those changes of such settings that ask for what this node has already."""
+    """Return the request without the changes that need a restart but ask for the value that is already in force."""
 
     def is_settled(change: ConfigChange) -> bool:
         at = split_listener_key(change.name)

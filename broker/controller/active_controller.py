@@ -39,7 +39,7 @@ from wire.errors import ErrorCode, RefusedError
 
 TICK_S: Final = 0.1
 ALONE_TICK_S: Final = 1.0
-"""A single broker has no successor to elect in time, and each of its heartbeats causes a tick too."""
+"""The slower tick of a cluster with one broker, which needs no quick failover. Each heartbeat causes a tick too."""
 PROPOSAL_TIMEOUT_S: Final = 5.0
 BARRIER_TIMEOUT_S: Final = 5.0
 REMOTE_REQUEST_TIMEOUT_S: Final = 10.0
@@ -117,7 +117,10 @@ class ActiveController:
         return decision
 
     async def _catch_up_for(self, request: RegistrationRequest, timeout_s: float) -> None:
-        """Before a broker counts as ahead, make sure that the image is the latest: this leader may be deposed (S22)."""
+        """Confirm this leader's image with the quorum if the broker's directories look newer than it (S22).
+
+        This node may have been deposed without knowing, and must not stop the cluster because of its own old image.
+        """
         if self._controller.would_hold(self._image(), request, now_ms=int(self._clock.monotonic_ms())):
             await self._quorum.barrier(timeout_s=timeout_s)
 
@@ -237,7 +240,10 @@ class ActiveController:
         self._soon.clear()
 
     def _note_ended_leader(self, change: RoleChange) -> None:
-        """Remember the previous leader, whose broker probably died with it: its session continues from that contact."""
+        """Remember the previous leader of the quorum, and when this node last had contact with it.
+
+        Its broker probably died with it, so that broker's session timeout counts from that contact.
+        """
         if self._leader_id == self._node_id:
             self._ended_leader = None
         elif self._leader_id is not None and self._leader_id != change.leader_id:

@@ -32,7 +32,7 @@ class ControllerSession:
         return self._is_within(self._answered_ms, now_ms)
 
     def is_up_to_date(self, now_ms: float) -> bool:
-        """Whether this broker also still leads what it leads by its image, so that its log ends count (S12, S15)."""
+        """Whether the session is live and the image current, so that its leaderships are true (S12, S15)."""
         return self._is_within(self._up_to_date_ms, now_ms)
 
     def _is_within(self, sent_ms: float | None, now_ms: float) -> bool:

@@ -114,7 +114,10 @@ class ProducerIds:
             task.exception()  # callers get it; a prefetch is repeated
 
     async def _fetch_block(self) -> None:
-        """Take a block from the quorum. If the answer is lost, so is the block: one of 2^63 / 1000."""
+        """Take a block of ids from the quorum.
+
+        A lost answer wastes the block, which is harmless: there are 2^63 ids.
+        """
         broker_epoch = self._broker_epoch()
         if broker_epoch is None:
             raise _try_again_error(f"node {self._broker_id} is starting")

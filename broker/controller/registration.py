@@ -1,7 +1,7 @@
 """Registers this process with the controller, which first judges its log directories by their proofs (S22).
 
-A process that has served does not take a new verdict: all that it holds in memory may be of another history, so it
-starts again (`OtherHistoryError`).
+If a process gets a new verdict after it has served clients, the metadata was restored meanwhile and all that the
+process has in memory may be wrong. So the node starts again (`OtherHistoryError`).
 """
 
 from collections.abc import Callable

@@ -80,7 +80,7 @@ class Effects(Generic[Key]):
         self.answers.append((call, answer))
 
     def once(self, call: Call) -> Callable[[object], None]:
-        """A function that answers `call` at its first use only: a write that was given up may still succeed."""
+        """Return a function that answers `call` only once, since a write that timed out may still succeed."""
         is_answered = False
 
         def answer(answer: object) -> None:

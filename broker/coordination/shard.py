@@ -32,7 +32,7 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, iterate_batches
 
 READ_BYTES: Final = 16 * 1024
-"""Read at once, before other tasks run: some milliseconds if each batch has one small record."""
+"""How much of the log is loaded before other tasks run: some milliseconds of work if the batches are small."""
 LOAD_RECORDS: Final = 200
 BATCH_BYTES: Final = 512 * 1024
 WATERMARK_WAIT_MS: Final = 1_000
@@ -61,7 +61,7 @@ class _PendingWrite:
 
 
 class LogEvents(NamedTuple):
-    """What a kind of coordinator calls its troubles in the node's log."""
+    """The names of the events under which one kind of coordinator logs its failures."""
 
     not_served: str
     failed_loading: str
@@ -160,7 +160,7 @@ class Shard(ABC, Generic[Core]):
         return found.next_offset
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
-        """The values that keys get by this batch."""
+        """Return the new value of each key in the batch; None for a tombstone."""
         return {record.key or b"": record.value for record in self._records(batch)}
 
     def _records(self, batch: RecordBatch) -> list[Record]:
@@ -270,7 +270,7 @@ class Shard(ABC, Generic[Core]):
         self._commit_in_order(last_offset, write)
 
     def _commit_in_order(self, last_offset: int, write: Write) -> None:
-        """Let a write that is in the log take effect when the high watermark has passed it."""
+        """Queue an appended write, so that it takes effect when the high watermark has passed it."""
         appended = _PendingWrite(last_offset, write)
         self._pending.append(appended)
         if self.replica.high_watermark > last_offset:

@@ -1,7 +1,8 @@
 """Watches the free space of this broker's log directories, and frees what it may on a full one (S19).
 
-While a disk is full, retention runs every second, and logs give up the deletable part of their first segment too
-(`logstore/shortening.py`): one at a time, the smallest copy first, since what it frees lets larger ones fit.
+While a disk is full, retention runs every second, and it also frees the deletable part of each log's first segment by
+copying the rest (`logstore/shortening.py`). The copies are made one at a time and the smallest first, since the space
+that one frees lets larger ones fit.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from metadata.broker_reports import FullDisk, UnfreedLog
 from wire.errors import RefusedError
 
 SEARCH_PAUSE: Final = 10
-"""After a search for cuts the next one waits this many times as long, which matters with thousands of logs."""
+"""The pause after a search for logs to shorten, as a multiple of the search's time: thousands of logs take long."""
 
 
 class DiskSpace:
@@ -93,7 +94,7 @@ class DiskSpace:
         self._executor.shutdown()
 
     async def _shortenable(self, directory: LogDirectory) -> list[PartitionLog]:
-        """The logs that have a cut, by the size of their copy."""
+        """Return the logs whose first segment has a deletable part, those that need the smallest copy first."""
         kept_bytes: dict[PartitionLog, int] = {}
         for log in list(directory.logs.values()):
             try:
@@ -105,7 +106,7 @@ class DiskSpace:
         return sorted(kept_bytes, key=kept_bytes.__getitem__)
 
     async def _free(self, log: PartitionLog, directory: LogDirectory) -> UnfreedLog | None:
-        """Shorten the log, which may have changed since the search; returns what it lacks if its copy does not fit."""
+        """Shorten the log, if it still has a deletable part; returns the sizes if the copy does not fit on the disk."""
         await asyncio.sleep(0)
         try:
             cut = find_cut(log, self._clock.wall_ms())

@@ -78,7 +78,7 @@ class LogCleaning:
         self._executor.shutdown()
 
     async def _write_recovery_points(self) -> None:
-        """Write recovery points that due logs wait for: records that a restart would read again are not cleaned."""
+        """Checkpoint the recovery points of the logs that are due, since only records below them may be cleaned."""
         for pause_s in WRITTEN_WITHIN_S:
             waiting = [log for log in self._directories.logs() if self._waits_for_checkpoint(log)]
             if not waiting:

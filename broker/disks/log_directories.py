@@ -184,8 +184,10 @@ class LogDirectories:
                 )
 
     def _add_homes(self, directory: LogDirectory) -> None:
-        """Note where each log lies. Of two logs of a partition, as when a disk returns after a start without it, the
-        one that was used last stays, unless it is empty.
+        """Note the directory of each log.
+
+        A partition has two logs if a disk returns after the broker has run without it. Then the log that was used last
+        stays, unless it is empty.
         """
         for key in list(directory.logs):
             if (other := self._homes.get(key)) is None:
@@ -308,7 +310,7 @@ class LogDirectories:
         self._measure_at_ms = 0.0
 
     def _measure_set_aside(self) -> None:
-        """Measure now, and again and again while there is something: an operator may delete it at any time."""
+        """Measure the size of what is set aside, and repeat that while there is any: an operator may delete it."""
         began_ms, found = self._clock.monotonic_ms(), []
         for directory in self._opened:
             with contextlib.suppress(OSError):  # the next write or sync reports the error

@@ -1,10 +1,12 @@
-"""Keeps the proof in each log directory of this broker, and the verdict on it until that is carried out (S22).
+"""Stores in each log directory the proof of how recent it is, so that a restored backup is noticed (S22).
 
-`metadata/directory_proofs.py` says what a proof and the verdicts mean. Invariants:
-- A process's incarnation is on disk in every directory before it registers, so a directory that lacks the registered
-  incarnation is an older copy.
-- A verdict is on disk before the registration that makes the proof fit, so a crash does not lose it.
-- A directory stores the position of an image before the broker acts on it, but only once this process is registered.
+The controller compares the proof with its metadata when the broker registers, and answers with a verdict, which stays
+in the directory until it is carried out. `metadata/directory_proofs.py` defines both. Invariants:
+- The random id of this process (its incarnation) is on disk in every directory before it registers. So a directory that
+  lacks the registered incarnation is an older copy.
+- A verdict is on disk before the broker registers. A crash would otherwise lose it, since the proof looks current after
+  the registration.
+- Once this process is registered, a directory stores the position of each image before the broker acts on it.
 """
 
 import contextlib
@@ -94,11 +96,14 @@ class Proofs:
                 self._store(directory, structs.replace(proof, position=position), syncs=False)
 
     def verdict_on(self, key: Key) -> Verdict:
-        """The verdict on the directory of this log, or FITS once the log is settled."""
+        """Return the verdict on this log's directory; FITS once `settle` was called for the log."""
         return next((self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), Verdict.FITS)
 
     def settle(self, key: Key) -> None:
-        """Note that a log is known to be of this history, or gone. After the last one its directory fits."""
+        """Note that a doubted log agrees with the cluster or is gone.
+
+        After its last one, a directory's verdict is FITS.
+        """
         for directory in [one for one, keys in self._doubted.items() if key in keys]:
             self._doubted[directory].remove(key)
             if not self._doubted[directory]:

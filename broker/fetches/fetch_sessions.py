@@ -20,8 +20,8 @@ FULL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 EPOCH_MAX: Final = 2**31 - 1
 STALE_AFTER_S: Final = 120.0
-"""After this time unused, a session may be replaced by any other; for as long a new one is safe from larger ones (as in
-Kafka)."""
+"""As in Kafka, a session that was not used for this long may be evicted for a new one, and a consumer's session that is
+younger than this is not evicted for a larger consumer's."""
 
 
 class FetchSession:
@@ -179,7 +179,7 @@ class FetchSessions:
             self._forget(session, is_disconnected=is_disconnected)
 
     def _move(self, session: FetchSession, connection: object) -> None:
-        """The client reconnected before the end of its previous connection was noticed."""
+        """Move a session to the client's new connection, if it reconnected before its old one was seen to end."""
         self._end(connection)
         del self._by_client[session.connection]
         session.connection = connection

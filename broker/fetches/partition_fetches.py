@@ -236,7 +236,7 @@ class PartitionFetches:
         return len(self._waiting)
 
     def fetch(self, fetched: FetchSet, bounds: FetchBounds, respond: Callable[[Answers], T]) -> T | asyncio.Future[T]:
-        """What `respond` makes of the available records if they are enough, else a future for that."""
+        """Return `respond(answers)` at once if there are enough records, else a future of that result."""
         if fetched.waiting is not None:
             fetched.waiting.finish()  # a client with a new request no longer waits for the previous one
         now_s = self._loop.time()
@@ -346,7 +346,7 @@ class _Reading:
         self.answers: Answers = {}
         self.must_answer = False
         self.rest: list[FetchedPartition] = []
-        """What the last `read` has left for the next one."""
+        """The partitions that the last `read` has left for the next one."""
         self._has_read = False
         self._is_full = False
         self._size_bytes = 0

@@ -25,7 +25,7 @@ LOST_METADATA_REASON: Final = (
 )
 _VERSION_BITS: Final = 0xF << 76
 _VERSION_4: Final = 4 << 76
-"""Every directory id is a random UUID, which has this version."""
+"""The version bits of a random UUID, which every directory id has."""
 
 VoterDirectories = Mapping[int, UUID]
 
@@ -51,7 +51,7 @@ Step = Offer | Format | Join | None
 
 
 def unformatted(directory_id: UUID) -> UUID:
-    """The id in the hello of a voter that is not formatted: its own without the version."""
+    """Return the id that an unformatted voter sends in its hello: its directory id with the UUID's version cleared."""
     return UUID(int=directory_id.int & ~_VERSION_BITS)
 
 

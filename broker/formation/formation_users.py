@@ -1,7 +1,7 @@
 """The users that a cluster gets when it is formed: those of `kafka-storage format --add-scram` and of JAAS settings.
 
-They wait as credentials in a file of each voter that forms the cluster, until it has a controller. A node that joins a
-cluster drops them. Invariant: a later start neither revives nor resets a user.
+Each voter that forms the cluster keeps their credentials in a file until the cluster has a controller. A node that
+joins a cluster drops them. Invariant: a later start neither revives nor resets a user.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ def plan_users(directory: Path, users: Users) -> None:
 
 
 def with_credentials(passwords: Mapping[str, str]) -> Users:
-    """Raises ConfigError for a name or a password that no login could carry."""
+    """Turn the passwords into credentials; raises ConfigError for a name or password that no login could carry."""
     for name, password in passwords.items():
         try:
             check_user_name(name, for_http=False)

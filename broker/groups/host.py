@@ -38,7 +38,7 @@ Response = TypeVar("Response")
 
 
 class GroupHost(CoordinatorHost[GroupShard]):
-    """Used on the node's loop."""
+    """Reads and changes the groups that this broker coordinates. Used on the node's loop."""
 
     def __init__(self, context: HostContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
         topic = internal_topic(
@@ -60,7 +60,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
         return self.shard(group_id).offsets.existing_group(group_id)
 
     async def groups(self, is_wanted: Callable[[Group], bool]) -> list[Group]:
-        """The wanted ones of this broker's groups, found in steps; none that is being deleted."""
+        """Return this broker's groups that pass the filter, except those being deleted; pauses between steps."""
         groups = [group for shard in self.shards() for group in shard.groups.values()]
         return await keep(lambda group: group.state is not GroupState.DEAD and is_wanted(group), groups)
 
@@ -69,7 +69,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
         return self.shard(group_id).offsets.stable_offsets(group_id, partitions)
 
     def must_confirm(self, shard: GroupShard) -> bool:
-        """Whether a consumer may start at offsets read from the shard only after its `confirm_leadership` (T5)."""
+        """Whether the shard must pass `confirm_leadership` before a consumer may start at its offsets (T5)."""
         state = self._image().partition(*shard.replica.key)
         has_followers = state is not None and len(state.replicas) > 1
         return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())

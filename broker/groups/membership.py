@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from broker.groups.offsets import TopicPartition
 
 HEARTBEAT_S: Final = 0.5
-"""A call within the process; this soon the member notices a rebalance."""
+"""How soon the member notices a rebalance. It can be short, since a heartbeat is a call within the process."""
 RETRY_S: Final = 0.5
 SESSION_TIMEOUT_MS: Final = 6_000
 """How long the next coordinator waits for a member whose process has died or is stopped."""

@@ -21,7 +21,7 @@ from wire.errors import ErrorCode
 LINES_MAX: Final = 10
 PERIOD_S: Final = 3600.0
 SERIES_MAX: Final = 10_000
-"""Commits of further connections and groups are all logged."""
+"""The most pairs of connection and group whose lines are limited. Every commit of a further pair is logged."""
 
 Answer = NowOrLater[Any]
 """A `ChangeResult`, or a future of one."""
@@ -112,6 +112,6 @@ def _when_answered(answer: Answer, on_outcome: Callable[[str], None]) -> None:
 
 
 def _outcome(answer: ChangeResult) -> str:
-    """`done` if it holds for any partition, else the error's name."""
+    """Return `done` if the change succeeded for at least one partition, else the name of the error."""
     codes = [answer] if isinstance(answer, ErrorCode) else list(answer.values())
     return "done" if not codes or ErrorCode.NONE in codes else codes[0].name

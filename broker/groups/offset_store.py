@@ -194,7 +194,7 @@ class OffsetStore:
                 del self._pending[group_id]
 
     def end_transaction(self, producer_id: int, *, commits: bool) -> None:
-        """The producer's marker is below the high watermark."""
+        """Apply or drop the producer's pending offsets, now that its marker is below the high watermark."""
         for group_id in self._pending_groups.pop(producer_id, ()):
             self._forget_deleted(group_id)
             if (pending := self._pending.get(group_id)) is None:

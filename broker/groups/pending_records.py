@@ -22,7 +22,7 @@ class PendingRecords(Generic[Key, Value]):
 
     @property
     def keys(self) -> Collection[Key]:
-        """Those that a commit may change."""
+        """The keys that have a pending value, which the commit of a transaction would apply."""
         return self._values.keys()
 
     def __iter__(self) -> Iterator[tuple[int, Key, Value]]:

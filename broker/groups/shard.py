@@ -20,7 +20,7 @@ from wire.record_batch import RecordBatch
 
 FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
-"""Deletes an offset that cannot exist."""
+"""A record that changes nothing, since it deletes an offset that cannot exist. `confirm_leadership` writes it."""
 NO_CHANGE_BYTES: Final = 128
 
 
@@ -100,10 +100,12 @@ class GroupShard(Shard[GroupCoordinator]):
         return appended
 
     def must_confirm(self, *, may_be_moved: bool) -> bool:
-        """Whether a successor may have taken the offsets of a transaction, unknown to this shard (T5).
+        """Whether another broker may coordinate by now, and have offsets that this shard lacks (T5).
 
-        `may_be_moved`: a reassignment can give the partition to another broker, and waits for no session to end. A
-        shard that has its session and cannot write is believed, so that consumers can start on a full disk (S19).
+        That is possible if this broker has lost contact with the controller. With `may_be_moved` it is possible at any
+        time, since a reassignment elects another leader without waiting for a session to end. In that second case a
+        shard that cannot write is trusted without confirmation: the confirmation is a write, and consumers must be able
+        to start on a full disk (S19).
         """
         return self.replica.may_be_replaced or (may_be_moved and self._can_write())
 
@@ -115,7 +117,7 @@ class GroupShard(Shard[GroupCoordinator]):
         return self.replica.has_enough_in_sync
 
     async def confirm_leadership(self) -> ErrorCode:
-        """NONE if the replicas still commit a write of this shard: then it has missed no transaction's offsets (T5)."""
+        """Write a record that changes nothing; NONE if it is committed, so that this shard still leads (T5)."""
 
         def write(core: GroupCoordinator, call: Call, _: Now) -> None:
             answer = core.effects.once(call)

@@ -1,6 +1,7 @@
 """Advice for operators about running nodes in trouble, hanging transactions, and a quorum without a leader (pure).
 
-A node that other nodes reach is never to be started: it is disconnected, hangs or has no disk.
+The advice is never to start a node that other nodes still reach: that node runs, but is disconnected, hangs or has no
+disk.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -29,7 +30,7 @@ class NodeView:
 
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
-    """Brokers that run, with a trouble of their own."""
+    """Return the brokers that are known to run although they have a trouble."""
     cut_off = (node_id for link in troubles.cut_links for node_id in link)
     return {*cut_off, *troubles.hanging, *troubles.without_disk}
 
@@ -90,7 +91,7 @@ def _size(size_bytes: int) -> str:
 
 
 def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
-    """What is wrong with a transaction, and what helps. It has no transactional id, which needs a right of its own."""
+    """Say what is wrong with a transaction and what helps, without its id, which only some clients may see."""
     match cause:
         case HangingCause.ORPHANED:
             command = f"kraft transaction abort --partition {partition} --producer-id {producer_id}"

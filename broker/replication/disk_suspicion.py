@@ -1,4 +1,4 @@
-"""Which records a leader checks (CRC) before it sends them to a follower (S18).
+"""Decides which records a leader checks (CRC) before it sends them to a follower (S18).
 
 The check costs as much as the rest of a fetch, and the follower repeats it. Records of the current leader epoch were
 checked at their append and are still in memory; older ones come from the disk. A follower that fetches the same offset

@@ -38,7 +38,7 @@ class FetchSession:
         self._epoch = FULL_FETCH_EPOCH
 
     def want(self, key: Key, position: FetchPosition) -> None:
-        """Fetch this partition from `position` on; it moves to the end, so that all partitions get their turn."""
+        """Fetch this partition from `position` on. It moves to the end of the order, so that all get their turn."""
         self.wanted.pop(key, None)
         self.wanted[key] = position
         self._changed[key] = None

@@ -27,4 +27,4 @@ class FetchSettings:
     """The secret of the cluster; empty before metadata version 2."""
     bounds: FetchingSettings
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
-    """Buffers for answers, reused: the records of one are on disk before the next fetch."""
+    """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

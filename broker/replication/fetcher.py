@@ -49,7 +49,7 @@ FETCH_VERSION: Final = 17
 SLICE_S: Final = 0.005
 RECONNECT_S_MAX: Final = 1.0
 STALE_POLL_S: Final = 0.05
-"""A fetch in flight for longer is a long poll without new records."""
+"""A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
 SESSION_ERRORS: Final = frozenset(
     (
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -397,7 +397,7 @@ class LeaderFetcher:
         )
 
     def _throttled(self) -> frozenset[Key]:
-        """The fetched partitions under the throttle's current limit."""
+        """Return the fetched partitions to which the throttle applies; none while it has no limit."""
         if not self._settings.throttle.is_limited:
             return frozenset()
         return frozenset(key for key in self._session.wanted if self._followed[key].is_throttled)
@@ -431,7 +431,7 @@ class LeaderFetcher:
         self._end_long_poll()
 
     def _wait(self, key: Key, until_s: float) -> None:
-        """Don't fetch this partition until then."""
+        """Leave this partition out of the fetches until `until_s`."""
         self._session.drop(key)
         heapq.heappush(self._later, (until_s, *key))
 
@@ -439,7 +439,7 @@ class LeaderFetcher:
         return self._later[0][0] if self._later else None
 
     async def _wake(self, until_s: float | None) -> None:
-        """Wait for a change of the followed partitions, or until then."""
+        """Wait until the followed partitions change, or until `until_s`."""
         try:
             async with asyncio.timeout_at(until_s):
                 await self._soon.wait()
@@ -460,7 +460,7 @@ class LeaderFetcher:
 
 
 def _single(records: object) -> bytes | bytearray | memoryview:
-    """The records of a decoded message, which are in one piece."""
+    """Return the records of a decoded answer as one buffer, which is empty if there are none."""
     assert records is None or isinstance(records, (memoryview, bytes, bytearray)), type(records)
     return b"" if records is None else records
 

@@ -60,8 +60,8 @@ class TruncateTo:
 
     offset: int
     committed_lost: int
-    """Records below this replica's high watermark that are lost, after an unclean election or damage of the leader's
-    log; 0 after clean elections (S5)."""
+    """How many records below this replica's high watermark the truncation removes. It is 0 unless an election was
+    unclean or the leader's log is damaged (S5)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ class PartitionFollower:
         return self._in_flight
 
     def on_answer(self, asked: FetchPosition, answer: FetchAnswer, log: ReplicaLog) -> Step:
-        """What to do with the answer to `asked`."""
+        """Decide what to do with the leader's answer to the fetch from `asked`."""
         if asked is not self._in_flight:
             return Stale()
         self._in_flight = None
@@ -161,10 +161,10 @@ class PartitionFollower:
         return self._back_off(ErrorCode.NONE)
 
     def high_watermark(self, log: ReplicaLog) -> int:
-        """How far this replica's own log is known to be committed, at most to its durable end.
+        """Return the follower's high watermark: the leader's, but at most the durable end of this log.
 
-        The leader's high watermark may be higher than the records received so far. The replica's must not go back after
-        a power failure: it is checkpointed, and this broker may lead with it (S2, S12).
+        The leader's may be beyond the records that this replica has synced. This replica checkpoints its high watermark
+        and may later lead with it, so the value must still hold after a power failure (S2, S12).
         """
         return max(log.high_watermark, min(self._leader_high_watermark, log.durable_end_offset))
 

@@ -1,7 +1,8 @@
 """What a leader knows of one follower in one leader epoch (pure).
 
-Kafka's rule: a follower was last caught up at its last fetch from the leader's log end, or at the fetch before the one
-that reached what was the log end then. Nothing is kept from earlier leader epochs.
+As in Kafka, a follower is caught up when it fetches from the leader's log end. Under load it may never do so. So if a
+fetch reaches the log end that the leader had at the previous fetch, it counts as caught up at that earlier time.
+Nothing is kept from earlier leader epochs.
 """
 
 from typing import Final
@@ -30,7 +31,7 @@ class FollowerProgress:
         self.broker_id = broker_id
         self.broker_epoch = UNKNOWN
         self.log_end_offset = UNKNOWN
-        """The follower holds all records below durably, the same as the leader's."""
+        """The follower has synced all records below this offset, and they equal the leader's."""
         self.log_start_offset = UNKNOWN
         """The follower has deleted all records below (KIP-107)."""
         self.last_caught_up_ms = caught_up_ms
@@ -57,7 +58,7 @@ class FollowerProgress:
         return self.left_ms is not None and now_ms - self.left_ms >= at_least_ms
 
     def is_silent(self, *, now_ms: float, for_ms: int) -> bool:
-        """Whether for `for_ms` it has not fetched and this leader has not been elected."""
+        """Whether its last fetch is `for_ms` old. Before its first fetch, the time counts from the election."""
         fetched_ms = self.last_caught_up_ms if self.previous_fetch_ms is None else self.previous_fetch_ms
         return fetched_ms is None or now_ms - fetched_ms >= for_ms
 

@@ -26,7 +26,7 @@ JOINER_AWAITED_MS: Final = 500
 """The high watermark waits for a follower that is about to join until this long after its last fetch."""
 
 FOLLOWER_AWAY_MS: Final = 1_000
-"""A follower that has not fetched for this long may follow another leader; a new connection takes less time."""
+"""A follower that has stopped fetching for this long may have another leader, since reconnecting takes less time."""
 FOLLOWER_GONE_MS: Final = 2_000
 """An in-sync replica leaves this long after its connection has ended; `replica.lag.time.max.ms` is for slow ones."""
 FOLLOWER_SILENT_MS: Final = 6_500
@@ -37,7 +37,7 @@ EpochInService = Callable[[int], int | None]
 
 
 def no_broker_in_service(_broker_id: int) -> None:
-    """For a leader without an image: no replica may join."""
+    """An `EpochInService` for a leader that has no image yet, so that no replica may join."""
 
 
 @dataclass(slots=True, kw_only=True)  # not frozen, as `Acknowledged`: that takes four times as long, in each round
@@ -55,7 +55,7 @@ class FollowerFetch:
     takes_records: bool = True
     """False if the follower's disk is full: it fetches no bytes, and writers must not wait for it (S19)."""
     is_read_again: bool = False
-    """Whether this is a waiting request, read again: it does not show the follower's progress."""
+    """Whether the leader reads again for a fetch that is waiting. That shows no new progress of the follower."""
 
 
 @dataclass(slots=True)
@@ -166,7 +166,7 @@ class PartitionLeader:
         return self._epoch_start_offset
 
     def is_deserted(self, now_ms: float) -> bool:
-        """Whether a replica that may be elected does not fetch: it is down, disconnected, or has another leader."""
+        """Whether some electable replica has stopped fetching: it is down, disconnected, or has another leader."""
         return any(
             one.has_left_for(FOLLOWER_AWAY_MS, now_ms=now_ms) or one.is_silent(now_ms=now_ms, for_ms=FOLLOWER_SILENT_MS)
             for one in self._followers.values()
@@ -276,10 +276,7 @@ class PartitionLeader:
         return Acknowledged(high_watermark_moved=self._advance(), wants_change=wants_change)
 
     def _wait_for(self, follower: FollowerProgress, leader_end_offset: int, now_ms: float) -> None:
-        """Let the high watermark wait for a follower that is close and may join, as Kafka's maybeIncrementLeaderHW
-        does: under load it could otherwise never catch up. Kafka waits for any follower that was caught up within
-        replica.lag.time.max.ms, which would block writers while a broker that was down for seconds catches up.
-        """
+        """Wait briefly for the metadata up to `index`, in which the client may have got a new right."""
         is_close = follower.is_caught_up(
             leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=JOINER_AWAITED_MS
         )
@@ -297,7 +294,10 @@ class PartitionLeader:
         return follower.has_fetched and self._epoch_in_service(follower.broker_id) == follower.broker_epoch
 
     def _may_join(self, follower: FollowerProgress) -> bool:
-        """S8: the high watermark of a new leader may be too low, so the epoch's start offset counts too."""
+        """Whether the follower may join the in-sync replicas (S8).
+
+        The high watermark of a new leader may be too low, so the follower must have reached the epoch's start too.
+        """
         needed = max(self.high_watermark, self._epoch_start_offset)
         return follower.log_end_offset >= needed and follower.takes_records and self._is_in_service(follower)
 
@@ -309,7 +309,7 @@ class PartitionLeader:
         return True
 
     def end_once_durable(self, own_end_offset: int) -> int:
-        """The high watermark when the leader's log is durable up to `own_end_offset`."""
+        """Return what the high watermark will be once the leader's log is synced up to `own_end_offset`."""
         if not self.has_enough_in_sync:
             return self.high_watermark
         reached = own_end_offset
@@ -351,8 +351,10 @@ class PartitionLeader:
         return change
 
     def on_change_refused(self, code: ErrorCode, *, partition_epoch: int) -> None:
-        """The controller refused the change, so its joiners no longer count, unless the refusal may mean that the
-        partition has changed, or an earlier request may still take effect (KIP-497). The high watermark may move.
+        """Stop counting the joiners of a change that the controller refused; the high watermark may move.
+
+        They still count if the refusal may mean that the partition has changed meanwhile, or if an earlier request that
+        named them may still take effect (KIP-497).
         """
         self._changes.on_refused(code, partition_epoch=partition_epoch)
         self._take_membership()
@@ -381,8 +383,10 @@ class PartitionLeader:
         return self._advance()
 
     def _forget_all_but(self, in_sync_replicas: tuple[int, ...]) -> None:
-        """Forget replicas that are not in sync after a change: it may mean that a replica lost its records within the
-        same broker epoch (S3), so they count again from their next fetch on.
+        """Forget the progress of the replicas that are not in sync after a change of the partition.
+
+        The change may mean that such a replica has lost its records without a restart (S3). So only its next fetch
+        shows what it has.
         """
         self._followers = {
             broker_id: one for broker_id, one in self._followers.items() if broker_id in in_sync_replicas
@@ -390,7 +394,7 @@ class PartitionLeader:
         self._waited_for.clear()
 
     def _take_state(self, state: Partition, min_in_sync_replicas: int) -> None:
-        """Store the state, and compute here what every append needs."""
+        """Store the partition's state, and compute once what every append needs from it."""
         self._state = state
         self.has_enough_in_sync = len(state.in_sync_replicas) >= state.in_sync_replicas_needed(min_in_sync_replicas)
         """Whether acks=all writes are admitted and the high watermark moves; otherwise NOT_ENOUGH_REPLICAS (S2)."""

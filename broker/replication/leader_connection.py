@@ -22,7 +22,7 @@ from wire.messages.sasl_handshake import SaslHandshakeRequest
 CONNECT_TIMEOUT_S: Final = 3.0
 LOGIN_TIMEOUT_S: Final = 3.0
 LOGIN_RETRY_S: Final = 0.5
-"""While the leader has not applied the metadata that has the secret."""
+"""The pause between attempts to log in, while the leader has not yet applied the metadata with the secret."""
 
 
 class LeaderConnection(asyncio.BufferedProtocol):
@@ -36,9 +36,9 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._sent_s = 0.0
         self._timeout_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        """Outlives its request and serves the next ones: a timer for each costs as much as encoding it."""
+        """One timer serves many requests, since a new timer for each would cost as much as encoding the request."""
         self._login_due_s: float | None = 0.0
-        """None: logged in."""
+        """When to try the next login; None once this connection has logged in."""
 
     @property
     def waiting_s(self) -> float:
@@ -72,7 +72,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._timer = self._loop.call_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)
 
     def _on_timer(self, sent_s: float) -> None:
-        """The time of a request sent at `sent_s` is over; a later one may be in flight."""
+        """Handle the timeout of the request sent at `sent_s`. By now a later request may be in flight instead."""
         self._timer = None
         if self._in_flight is None:
             return
@@ -83,7 +83,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
             self.close()
 
     async def log_in(self, node_id: int, secret: bytes) -> None:
-        """Prove that this is the node, once the cluster has a secret and the leader knows it. Raises OSError."""
+        """Prove this node's id to the leader, once the cluster has a secret and the leader knows it. Raises OSError."""
         if self._login_due_s is None or not secret:
             return
         now_s = self._loop.time()

@@ -1,4 +1,4 @@
-"""Waits for a leader's sync if acknowledged records are not readable only for lack of it.
+"""Lets a request wait for the leader's sync, if only that sync keeps acknowledged records from being readable.
 
 With acks=1 a record is acknowledged when it is in the leader's log, but readable only when the leader has synced it and
 all in-sync replicas have it (S2, S12). A request for the end of a partition waits for the sync, which takes
@@ -21,7 +21,10 @@ LEADER_SYNC_S_MAX: Final = 5.0
 async def wait_for_leader_syncs(
     replicas: Iterable[Replica], purgatory: AsyncPurgatory, *, timeout_s: float = LEADER_SYNC_S_MAX
 ) -> None:
-    """Wait until all records that lack only a sync are readable, at most `timeout_s`; not for lost leaderships."""
+    """Wait at most `timeout_s` for the records that lack only the leader's sync to become readable.
+
+    A partition that this broker no longer leads is not waited for.
+    """
     due = [(one, end) for one in replicas if (end := one.end_once_synced) > one.high_watermark]
     until_s = asyncio.get_running_loop().time() + timeout_s
     for replica, end_offset in due:

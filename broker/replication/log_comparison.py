@@ -1,8 +1,8 @@
-"""Compares a log that may be of another history with its leader's, by content, before it follows (S6, S22).
+"""Compares a log with its leader's by content before it follows, if it may come from a restored backup (S6, S22).
 
-Leader epochs do not find that divergence: two histories may have given the same epoch to different leaders. Logs that
-have one identical batch are equal up to it, so a binary search finds the last such batch. All later records are set
-aside (S21). Compaction can make equal batches differ, and then more is set aside than needed.
+Leader epochs do not find such a divergence: after a restore, the cluster may have given the same epoch to another
+leader. Two logs that have one identical batch are equal up to it, so a binary search finds the last such batch. All
+later records are set aside (S21). Compaction can make equal batches differ, and then more is set aside than needed.
 """
 
 import asyncio

@@ -4,8 +4,8 @@ Appends and fetches are refused unless this broker leads the partition. An appen
 synced, and answered when the high watermark passes it. Invariants:
 - S2/S12: clients read only below the high watermark; T1: with `committed_only`, below the last stable offset.
 - S4/S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
-  append succeeds only if the next leader, whose log this one is a prefix of, commits it; otherwise its outcome is
-  unknown, not failed (S15).
+  append still succeeds if the next leader has the batch and commits it. Otherwise its outcome is unknown, not failed
+  (S15).
 """
 
 from contextlib import suppress
@@ -104,7 +104,7 @@ class Replica(ReplicaRole):
         return self._announce(appended)
 
     def _note_refused(self, buffer: bytearray | memoryview) -> None:
-        """The producer will retry, and its batches in flight must not overtake this one (S1)."""
+        """Remember a refused batch, so that its producer's next batches in flight cannot overtake its retry (S1)."""
         with suppress(RefusedError):
             batch = read_header(buffer)
             if batch is not None and batch.producer_id >= 0 and not self.log.is_closed:

@@ -1,8 +1,7 @@
-"""What all replicas of a broker share.
+"""What all replicas of a broker share, and the errors for clients of a leader that may have been replaced.
 
-Includes the errors for clients of a leader that may have been replaced. Its writes are never committed (S2, S7), but a
-refusal because of its own log end may be wrong: the new leader's log may accept the request. Then the client must look
-for the leader.
+Such a leader cannot commit a write (S2, S7), but it could refuse one wrongly: its own log end may be out of date, and
+the new leader might accept the request. So it sends the client to look for the leader instead.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,7 +20,7 @@ from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
 
 BY_THE_LOG_END: Final = frozenset({ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.OFFSET_OUT_OF_RANGE})
-"""Refusals that depend on the log end of the true leader, and that clients take as final; as for `expected_offset`."""
+"""Refusals that depend on the leader's log end and that clients take as final, like that of an `expected_offset`."""
 
 
 class LeadingReplica(Protocol):
@@ -59,7 +58,7 @@ class ReplicaContext:
     on_in_sync_change_wanted: Callable[[LeadingReplica], None]
     """The leader's in-sync replicas may have to change: request `wanted_in_sync_change` soon."""
     on_follower_disconnected: Callable[[LeadingReplica], None]
-    """The same, unless the follower returns within `FOLLOWER_GONE_MS`."""
+    """As `on_in_sync_change_wanted`, but only if the follower does not return within `FOLLOWER_GONE_MS`."""
     on_damage: Callable[[LeadingReplica], object]
     """The replica's log is damaged (S18)."""
     is_up_to_date: Callable[[], bool]
@@ -88,7 +87,7 @@ class ReplicaContext:
         )
 
     def as_client_damage_error(self, refused: RefusedError, name: str, in_sync_replicas: Sequence[int]) -> RefusedError:
-        """The error for a reader: another replica has the damaged records, so it must not skip them (S1, S18)."""
+        """Return the error for damaged records that another replica has: a reader must not skip them (S1, S18)."""
         if not isinstance(refused, DamagedRangeError) or len(in_sync_replicas) < 2:
             return refused
         return RefusedError(

@@ -139,7 +139,11 @@ class ReplicaRole:
 
     @property
     def may_be_replaced(self) -> bool:
-        """As `is_cut_off`, but also while followers seem to fetch: their requests may be from before a pause."""
+        """Whether another broker may lead by now, because this one has not been in contact with the controller.
+
+        Unlike `is_cut_off`, this does not trust fetches of followers: they may have been sent before this process was
+        paused.
+        """
         return self._leader is not None and bool(self._leader.electable_replicas) and not self._context.is_up_to_date()
 
     def follower_states(self) -> tuple[FollowerState, ...]:
@@ -240,7 +244,7 @@ class ReplicaRole:
         return self.log.truncate_fully_and_start_at(offset, place=place)
 
     def hold_writes(self) -> None:
-        """Refuse writes for the rest of this leader epoch: a successor might not get the last ones."""
+        """Refuse writes for the rest of this leader epoch, so that the successor has every acknowledged record."""
         self._holds_writes = True
 
     def resume_writes(self) -> None:

@@ -1,11 +1,10 @@
 """How many bytes a follower's next fetch waits for (pure).
 
-A round costs a request and a sync, however little it carries. A producer with several requests in flight sends the next
-ones when a round has acknowledged the last, and a leader that answers at the first one spreads them over two rounds.
-So after an answer with a backlog, several batches of one partition, the follower asks for as many bytes again.
-
-Invariants: without a backlog no record waits, and with one for `GATHER_MS` at most. The fetch itself leaves at once,
-so no acknowledgement waits.
+Each round of replication costs a request and a sync, however few records it carries. A busy producer sends several
+requests when a round has acknowledged its previous ones. A leader that answers the follower at the first of them
+spreads them over two rounds. So if an answer had several batches of one partition (a backlog), the follower asks the
+leader to wait for as many bytes again. Invariants: without a backlog no record waits, and with one a record waits for
+`GATHER_MS` at most. The fetch itself is sent at once, so no acknowledgement waits.
 """
 
 from typing import Final
@@ -15,7 +14,7 @@ from wire.record_batch import LENGTH_END
 
 GATHER_MS: Final = 1
 GATHERED_BYTES_MAX: Final = 256 << 10
-"""The bytes of a larger round cost more than the round."""
+"""A larger round is not worth waiting for, since its bytes cost more than its request and sync."""
 
 
 class RoundSize:
@@ -35,7 +34,7 @@ class RoundSize:
             self._has_backlog = first_bytes < len(records)
 
     def begin_round(self) -> int:
-        """Return the bytes that are worth `GATHER_MS` of waiting; 0 if the first record must come at once."""
+        """Return for how many bytes the next fetch should wait up to `GATHER_MS`; 0 if it should not wait."""
         wanted_bytes = self._size_bytes if self._has_backlog and self._size_bytes <= GATHERED_BYTES_MAX else 0
         self._size_bytes, self._has_backlog = 0, False
         return wanted_bytes

@@ -89,7 +89,7 @@ class UndecidedChanges:
             self._pending = None
 
     def _waits_for(self, partition_epoch: int) -> bool:
-        """False for the answer to a request of an older partition epoch."""
+        """Whether a request for this partition epoch still waits for its answer."""
         return self._pending is not None and self._pending.partition_epoch == partition_epoch
 
     def clear(self) -> None:

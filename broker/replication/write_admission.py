@@ -1,8 +1,9 @@
-"""When a leader refuses writes before it checks them; the client may then try the next leader.
+"""Decides whether a leader refuses a write before it looks at the records; the client then tries the next leader.
 
-A leader without a session may have a successor (S7, `is_cut_off`): the controller fences a broker whose heartbeats
-fail, and what it writes is never committed. But if the quorum has no leader, there is no successor either, and Kafka's
-users expect writes to continue. The followers show the difference: those of a replaced leader no longer fetch from it.
+The controller fences a broker whose heartbeats fail and elects a successor, so writes at the old leader would never be
+committed (S7, `is_cut_off`). But heartbeats also fail when the quorum has no leader. Then there is no successor, and
+Kafka's users expect writes to continue. The leader distinguishes the two cases by its followers: those of a replaced
+leader no longer fetch from it.
 """
 
 from broker.replication.leader import PartitionLeader

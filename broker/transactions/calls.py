@@ -12,7 +12,8 @@ from broker.transactions.transaction import Transaction, TransactionPartition
 from wire.markers import Marker
 
 WAIT_MS: Final = 100
-"""How long a request waits for the end of the last transaction: CONCURRENT_TRANSACTIONS makes its client pause."""
+"""How long a request waits for the previous transaction to end, before it gets CONCURRENT_TRANSACTIONS. That error
+makes a client pause for longer."""
 REPLICAS_WAIT_MS: Final = 5_000
 """How long a call waits until the replicas have its records."""
 

@@ -26,10 +26,10 @@ from broker.transactions.transaction import ENDING, State, Transaction
 from wire.errors import ErrorCode, RefusedError
 
 RETRY_MS: Final = 100
-"""After the log has refused a write of the coordinator's own."""
+"""The pause before the coordinator repeats a write of its own that the log has refused."""
 EXPIRY_RETRY_MS: Final = 10_000
 LOADED_LIFETIME_MS_MIN: Final = 3_600_000
-"""Only the wall clock knows the age of a loaded id, and it may be wrong: its producer gets this long to return."""
+"""A loaded id does not expire sooner than this, since its age comes from the wall clock, which may be wrong."""
 DUE_AT_ONCE: Final = 100
 
 Outcome = Transaction | RefusedError
@@ -48,7 +48,8 @@ class _Request(NamedTuple):
     rule: Rule
     deadline_ms: float
     always_writes: bool
-    """A repeat is written again: that proves that no other coordinator has gone on meanwhile."""
+    """Whether to write the state even if the request is a repeat. The write proves that this is still the
+    coordinator."""
 
 
 @dataclass(slots=True)
@@ -68,9 +69,10 @@ class TransactionCoordinator:
         self.effects: Effects[tuple[Timer, str]] = Effects()
         self.transactions: dict[str, Transaction] = {}
         self.decided: deque[Transaction] = deque()
-        """The driver takes these, has their markers written, and calls `on_markers_written`."""
+        """Transactions with a durable decision. The driver has their markers written, and then calls
+        `on_markers_written`."""
         self.timed_out: deque[Transaction] = deque()
-        """The driver takes these and reports them."""
+        """Transactions that were aborted at their timeout, for the driver to report."""
         self._settings = settings
         self._new_producer = new_producer
         self._uncommitted: dict[str, _Uncommitted] = {}
@@ -196,7 +198,7 @@ class TransactionCoordinator:
                 self._set(Timer.EXPIRY, name, min(left_ms, lifetime_ms), now)
 
     def _is_appending(self, name: str) -> bool:
-        """Whether the driver has yet to append a write; it may refuse it, so nothing can build on it."""
+        """Whether a write of this id is not yet in the log. The log may refuse it, so no request can build on it."""
         write = self._uncommitted.get(name)
         return write is not None and not write.is_appended
 

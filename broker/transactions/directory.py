@@ -42,7 +42,7 @@ class Selection(Struct, frozen=True, kw_only=True):
     states: frozenset[State]
     contains: str
     after: str
-    """A `position_of`."""
+    """The `position_of` the last id of the previous page."""
     limit: int
 
 
@@ -57,7 +57,7 @@ class Findings(Struct):
     """Of all pages."""
     next_after: str | None = None
     unanswered: dict[int, str] = {}
-    """The reasons, by partition of `__transaction_state`."""
+    """Why a coordinator did not answer, by partition of `__transaction_state`."""
 
     def owners(self) -> dict[tuple[UUID, int, int], Transaction]:
         """The transactions by the markers that they will write: topic id, partition and producer id."""
@@ -90,7 +90,10 @@ def position_of(transactional_id: str) -> str:
 
 
 async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answer]) -> Answer:
-    """Make a call that changes nothing; raises RefusedError. Its timeout leaves the connection to other calls."""
+    """Make a call that changes nothing, with a short timeout that does not close the connection.
+
+    Raises RefusedError.
+    """
     try:
         async with asyncio.timeout(ANSWER_WAIT_S):
             return await calls.call(broker_id, call)
@@ -110,7 +113,7 @@ class TransactionDirectory:
         self._calls = calls
         self._authorizer = authorizer
         self._unfinished: WeakKeyDictionary[TransactionShard, tuple[int, list[Transaction]]] = WeakKeyDictionary()
-        """With the log end offset at which they were found."""
+        """The cached result of `unfinished_in` for each shard, with the log end offset at which it was computed."""
         calls.incoming.serve(ListIds, self._list_here)
         calls.incoming.serve(FindUnfinished, self._find_here)
         calls.incoming.serve(DescribeId, self._describe_here)
@@ -152,7 +155,7 @@ class TransactionDirectory:
         )
 
     def _leader_epochs(self) -> dict[int | None, dict[int, int]]:
-        """By leader, and by partition of `__transaction_state`."""
+        """Return the leader epochs of the partitions of `__transaction_state`, by leader (None: no leader)."""
         image = self._image()
         shares: dict[int | None, dict[int, int]] = {}
         if (topic := image.topic(TRANSACTIONS_TOPIC)) is not None:
@@ -168,7 +171,7 @@ class TransactionDirectory:
         return self._answering(self._leader_epochs().get(self._broker_id, {}), Findings())
 
     def unfinished_in(self, shard: TransactionShard) -> list[Transaction]:
-        """Its ongoing and ending transactions; costs nothing while its log does not grow."""
+        """Return the shard's ongoing and ending transactions; the result is cached until its log grows."""
         end_offset = shard.replica.log.log_end_offset
         known = self._unfinished.get(shard)
         if known is None or known[0] != end_offset:
@@ -230,7 +233,7 @@ class TransactionDirectory:
 
 
 def _cut(found: Findings, limit: int) -> None:
-    """Sort the entries and keep one page. It ends at `next_after` at the latest: beyond it entries are missing."""
+    """Sort the entries and keep one page. It ends at `next_after` at the latest, since later entries may be missing."""
     found.entries.sort(key=lambda entry: position_of(entry.transaction.transactional_id))
     size_bytes = 0
     for count, (one, _) in enumerate(found.entries[:-1], 1):

@@ -1,9 +1,9 @@
-"""Keeps the batches that are in flight behind the first one of a transaction from overtaking it.
+"""Keeps a producer's later batches from overtaking the first batch of its transaction in a partition.
 
-A leader refuses the first batch if it cannot verify it, and may verify the second. A log that may have forgotten the
-producer accepts any sequence: librdkafka takes that for an acknowledgement of both, and commits without the first one
-(T1). Any other log answers OUT_OF_ORDER_SEQUENCE_NUMBER, at which librdkafka gives up the transaction.
-Source: Kafka's VerificationStateEntry.
+A leader refuses the first batch if it cannot verify the transaction, and may then succeed with the second. If the log
+may have forgotten the producer, it accepts that second batch with any sequence. librdkafka takes this as an
+acknowledgement of both, and commits without the first one (T1). Any other log answers OUT_OF_ORDER_SEQUENCE_NUMBER, at
+which librdkafka gives up the transaction. Kafka's VerificationStateEntry has the same purpose.
 """
 
 from collections import OrderedDict
@@ -16,7 +16,7 @@ from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
 
 LIFETIME_MS: Final = 60_000
-"""The batches that were in flight behind a refused one have arrived by then."""
+"""How long a sequence is remembered: by then all batches that were in flight behind a refused one have arrived."""
 REMEMBERED_MAX: Final = 100_000
 
 _Key = tuple[UUID, int, int]
@@ -38,7 +38,7 @@ class FirstSequences:
         """Oldest first."""
 
     def check(self, replica: Replica, producer: Producer, sequence: int, *, raises_epochs: bool) -> None:
-        """Take a transactional batch before anything else can refuse it; raises RefusedError unless it has its turn.
+        """Raise RefusedError if the batch would overtake the first one. Call it before any other check of the batch.
 
         `raises_epochs`: each transaction of the producer begins with sequence 0 (KIP-890).
         """

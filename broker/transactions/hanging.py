@@ -30,12 +30,12 @@ SUSPECT_MS: Final = 5_000
 """Coordinators are asked about transactions that have been open this long."""
 LASTING_MS: Final = 30_000
 LISTED_MAX: Final = 100
-"""Of one broker, in an answer and in the log."""
+"""The most hanging transactions that one broker lists in an answer or in its log."""
 AT_ONCE: Final = 200
 
 
 class Hanging(Struct, frozen=True, kw_only=True):
-    """A leader knows the first offset; a coordinator knows the id, and names its own partition."""
+    """A hanging transaction. Only a partition's leader knows its first offset, and only a coordinator its id."""
 
     cause: HangingCause
     topic: str
@@ -55,7 +55,7 @@ class ListHanging(BrokerCall[HangingList], frozen=True):
 
 
 class _Suspect(NamedTuple):
-    """Equal in two checks if nothing has moved between them."""
+    """A transaction that may hang. Two checks find an equal value if it has made no progress between them."""
 
     transaction: Hanging
     stage: Hashable
@@ -63,7 +63,7 @@ class _Suspect(NamedTuple):
 
 
 def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
-    """Those of a leader, oldest first. None if its disk can't read them, which health reports by itself."""
+    """Return the open transactions of a partition that this broker leads, oldest first; empty if they can't be read."""
     if not replica.is_leader or replica.is_cut_off:
         return []
     try:
@@ -83,7 +83,7 @@ class HangingWatch:
         replicas: Callable[[], list[Replica]],
     ) -> None:
         self.summary: tuple[HangingTransactions, ...] = ()
-        """Of the last check, by cause."""
+        """The hanging transactions of the last check, summed by cause."""
         self._context = context
         self._directory = directory
         self._calls = calls
@@ -116,7 +116,7 @@ class HangingWatch:
             logger().warning("transaction hangs", cause=one.cause.value, log=log, producer_id=one.producer_id)
 
     def on_aborted(self, replica: Replica, producer_id: int) -> None:
-        """An operator has ended an orphan, and must not see it until the next check."""
+        """Drop an orphan that an operator has aborted from the findings, without waiting for the next check."""
         ended = replica.topic, replica.partition, producer_id
         self._hanging = [one for one in self._hanging if (one.topic, one.partition, one.producer_id) != ended]
         self._summarize()

@@ -48,7 +48,7 @@ RETRIABLE: Final = frozenset(
     }
 )
 _FENCING: Final = frozenset({ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING})
-"""Fatal to clients, and wrong from a former coordinator, which lacks the producer's later epochs."""
+"""Errors that end a producer. A former coordinator must not give them, since it lacks the producer's later epochs."""
 
 
 class TransactionHost(CoordinatorHost[TransactionShard]):

@@ -1,8 +1,8 @@
 """Aborts an orphan for an operator: a transaction that is open in a partition, and that no coordinator will end there.
 
-It is left when a coordinator's log or a marker is lost, as in an unclean election. The partition's leader decides.
-T1, T2: it writes the marker only if every current coordinator has answered, none has the partition in a transaction of
-that producer, and the producer has written nothing since the question.
+An orphan remains when a coordinator's log or a marker is lost, as in an unclean election. The partition's leader
+decides. T1, T2: it writes the marker only if every current coordinator has answered, none has the partition in a
+transaction of that producer, and the producer has written nothing since the question.
 """
 
 from typing import Final
@@ -27,7 +27,7 @@ from wire.markers import Marker
 
 BARRIER_WAIT_S: Final = 3.0
 ABORT_WAIT_S: Final = 15.0
-"""For the caller: more than the leader's waits for the quorum, the coordinators and the replicas together."""
+"""The caller's timeout: longer than the leader's waits for the quorum, the coordinators and the replicas together."""
 
 
 class AbortOrphan(BrokerCall[int], frozen=True):

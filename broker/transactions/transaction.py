@@ -9,7 +9,7 @@ from msgspec import Struct
 from broker.producer import Producer
 
 HTTP_ID_PREFIX: Final = "__http."
-"""Of the transactional ids with which nodes write atomic batches; clients cannot use them."""
+"""The prefix of the transactional ids with which nodes write atomic batches; clients cannot use such ids."""
 NO_TIME: Final = -1
 
 
@@ -48,20 +48,20 @@ class Transaction(Struct, frozen=True, kw_only=True):
 
     transactional_id: str
     producer: Producer
-    """While the transaction ends, the id and epoch of its markers."""
+    """The producer's id and epoch. While the transaction ends, they are those of its markers."""
     timeout_ms: int
     state: State = State.EMPTY
     partitions: frozenset[TransactionPartition] = frozenset()
     previous: Producer | None = None
-    """What the same client was before the last change of its epoch: it may not have got the answer."""
+    """The client's id and epoch before their last change. It uses them again if it has not received the answer."""
     next_producer_id: int | None = None
-    """While the transaction ends that has used up the epochs."""
+    """The id that the client gets next, set while a transaction ends that has used up the epochs of its id."""
     raised_epoch: bool = False
     """Whether the markers have a higher epoch than the records (KIP-890)."""
     start_ms: int = NO_TIME
     update_ms: int = NO_TIME
     receipt: bytes = b""
-    """What the last commit over HTTP left for a repeat of its request."""
+    """The receipt of the last atomic batch, from which a repeat of that HTTP request is answered."""
 
     @property
     def next_producer(self) -> Producer:

@@ -27,7 +27,7 @@ from broker.transactions.transaction import (
 from wire.errors import ErrorCode, RefusedError
 
 LAST_EPOCH: Final = EPOCH_MAX - 1
-"""The last one that a client gets; the one above it is for the markers that fence it."""
+"""The highest epoch that a client gets. The one above it is kept for the markers that fence this client."""
 
 NewProducer = Callable[[], Producer]
 """Returns an unused producer id with epoch 0, or raises RefusedError."""
@@ -65,7 +65,7 @@ def add(
 
 
 def end_in_epoch(known: Transaction, producer: Producer, *, commits: bool) -> Transaction:
-    """Decide, for a producer that keeps its epoch; returns `known` for a repeat."""
+    """Commit or abort for a producer that keeps its epoch; returns `known` if the request is a repeat."""
     _check_producer(known, producer)
     if known.state is State.ONGOING:
         return replace(known, state=_decision(commits=commits), raised_epoch=False)
@@ -73,7 +73,7 @@ def end_in_epoch(known: Transaction, producer: Producer, *, commits: bool) -> Tr
 
 
 def end_epoch(known: Transaction, producer: Producer, new: NewProducer, *, commits: bool) -> Transaction:
-    """Decide, and give the producer a new epoch; returns `known` for a repeat."""
+    """Commit or abort, and give the producer a new epoch; returns `known` if the request is a repeat."""
     if producer == known.previous and known.state in COMMITTED | ABORTED:
         return _repeat(known, commits=commits)
     check_current(known, producer)
@@ -96,7 +96,7 @@ def fence(known: Transaction, new: NewProducer) -> Transaction:
 
 
 def complete(known: Transaction) -> Transaction:
-    """Every partition has committed its marker."""
+    """Return the state after every partition has committed its marker."""
     assert known.state in ENDING, known
     state = State.COMPLETE_COMMIT if known.state in COMMITTED else State.COMPLETE_ABORT
     return replace(known, state=state, producer=known.next_producer, next_producer_id=None, partitions=frozenset())

@@ -1,8 +1,9 @@
-"""Whether a producer may begin to write its transaction to a partition, by the coordinator's word (KIP-890).
+"""Checks that the coordinator has a partition in the transaction, before the producer first writes there (KIP-890).
 
 Records that the coordinator does not know of would get no marker: they would hold the last stable offset for ever (T3),
-or end with the producer's next transaction (T1). The coordinator's word holds only while no marker of that producer has
-come since the question, this broker leads in the same epoch, and the partition knows no newer coordinator.
+or end with the producer's next transaction (T1). The coordinator's answer is valid only while no marker of that
+producer has arrived since the question, this broker leads in the same epoch, and the partition knows no newer
+coordinator.
 """
 
 from dataclasses import dataclass

@@ -33,7 +33,8 @@ class Member(GroupMember):
     joining: Call | None = None
     syncing: Call | None = None
     knows_its_id: bool = True
-    """False until an answer carries it: if the connection ends before, no client will use the id."""
+    """False until an answer has carried the member's id. If the connection ends before that, no client will use the
+    id."""
 
     def metadata_for(self, protocol: str | None) -> bytes:
         return next((one.metadata for one in self.protocols if one.name == protocol), NO_BYTES)
