@@ -261,7 +261,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return self.is_client
 
     def _handle_series(self, out: list[Buffer]) -> bool:
-        """Handle the next requests together if they are repeated produces for one partition; returns whether so."""
+        """Handle the next requests together if they are repeated produces for one partition; else return False."""
         frames = self._unhandled
         if len(frames) < 2 or self._served.get(ApiKey.PRODUCE) is not PRODUCE or self.throttle.usage.is_active:
             return False
@@ -387,7 +387,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._fail(error)
 
     def _answer_soon(self) -> None:
-        """Write the answers when all that are completed now are."""
+        """Write the answers at the next turn of the loop, so that all that complete in this turn leave together."""
         if not self._answers_soon:
             self._answers_soon = True
             asyncio.get_running_loop().call_soon(self._write_answers)

@@ -9,7 +9,7 @@ from api.kafka.lists.list_rule import AtMost, ListRule
 from wire.messages import ApiKey
 
 CHANGES_MAX: Final = 10_000
-"""As over HTTP."""
+"""The most entries of a request that changes the cluster, as over HTTP."""
 FEW_MAX: Final = 1_000
 """For lists of which clients send a handful."""
 PARTITIONS: Final = "topics.partitions"
@@ -76,4 +76,4 @@ ONE_AT_A_TIME: Final = frozenset(
         *(ApiKey.DESCRIBE_ACLS, ApiKey.DESCRIBE_CLIENT_QUOTAS, ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS),
     )
 )
-"""A short request may get a large answer later, so the next one of its API on the connection waits for that."""
+"""APIs whose short requests can get large answers. A connection's next request of such an API waits for the answer."""

@@ -97,7 +97,7 @@ class KafkaListener:
         )
 
     def _on_connection_open(self, connection: KafkaConnection | LoginConnection) -> None:
-        """Begins after the handshake: asyncio reports no end of a connection whose handshake fails."""
+        """Track a connection only after its TLS handshake: asyncio reports no end if the handshake fails."""
         self._connections[connection] = None
         self._all_closed.clear()
 

@@ -88,7 +88,7 @@ class _Api(NamedTuple):
     handle: Handler
     needs: Needs
     access: Access | None = None
-    """None: independent of other requests."""
+    """How the API uses state that other requests of its connection use too; None if it is independent of them."""
     scope: Callable[[Caller, Any], Scope] = request_scope.all_topics
 
 
@@ -261,10 +261,10 @@ VERSIONS: Final[Mapping[ApiKey, range]] = MappingProxyType({key: API[key].versio
 SERVED_WITHOUT_LOGIN: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {key.value: SERVED[key] for key in (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)}
 )
-"""After the end of a session (KIP-368)."""
+"""What a client may still send after its session has ended (KIP-368)."""
 SERVED_TO_LOG_IN: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {key.value: SERVED[key] for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)}
 )
-"""While the client's address opens connections too fast, and only another broker may go on."""
+"""What a client may send while its address opens connections too fast. Only a login as a broker lets it go on."""
 SERVED_TO_FOLLOWERS: Final[Mapping[int, ServedApi]] = MappingProxyType({ApiKey.FETCH: SERVED[ApiKey.FETCH]})
-"""On a listener with SASL, while the cluster has no secret to log in with."""
+"""What a follower may send on a SASL listener without a login, while the cluster has no secret to log in with."""

@@ -42,4 +42,5 @@ class KafkaSettings:
     fetch_session_slots: int = default_of("max.incremental.fetch.session.cache.slots")
     creates_topics: bool = default_of("auto.create.topics.enable")
     backlog: int = 1024
-    """With a shorter queue, 1,000 clients that connect at once wait 1.5 s."""
+    """The length of the queue of connections to accept. With a shorter one, 1,000 clients that connect at once wait 1.5
+    s."""

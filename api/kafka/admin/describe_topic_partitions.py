@@ -49,7 +49,7 @@ def handle(
 
 
 class OnePage(ListRule):
-    """Clients name all their topics in the request for each page, but only the first ones can be on it."""
+    """Passes on only the topics that can be on the page: clients name all their topics for each page."""
 
     async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
         start = (request.cursor or Cursor()).topic_name

@@ -25,10 +25,10 @@ from wire.messages.update_features import (
 )
 
 NO_SECRET: Final = bytes(16)
-"""For a command that is not proposed."""
+"""A placeholder for the cluster's secret, in a command that is only validated and never proposed."""
 UPGRADE: Final = 1
 DOWNGRADES: Final = (2, 3)
-"""The safe and the unsafe one."""
+"""The upgrade types that lower a feature: the safe and the unsafe downgrade."""
 
 
 def handle(caller: Caller, _: RequestHeader, request: UpdateFeaturesRequest) -> asyncio.Future[UpdateFeaturesResponse]:
@@ -57,7 +57,7 @@ async def _change_levels(call: AdminCall, request: UpdateFeaturesRequest) -> Non
 
 
 def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[AdminRequest]:
-    """The requests for the controller. Only the first can still be refused there."""
+    """Yield the requests for the controller. All but the first are checked here, so that none fails halfway."""
     metadata_version = image.cluster_metadata_version
     if METADATA_FEATURE in updates:
         metadata_version = updates[METADATA_FEATURE].max_version_level

@@ -40,7 +40,7 @@ class Share:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether clients that hold memory without progress soon block others."""
+        """Whether the share is so full that clients which hold memory without progress will soon block others."""
         return bool(self._waiting) or 4 * self.held_bytes > 3 * self.bytes_max
 
     @property
@@ -125,7 +125,7 @@ class BytesInFlight:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether either share is: a client that does not read its answers also holds its later requests."""
+        """Whether either share is pressed: a client that does not read its answers also holds its later requests."""
         return self.answers.is_pressed or self.requests.is_pressed
 
     @property

@@ -56,11 +56,12 @@ class IncomingRequests:
         self._begun_bytes = self._held_bytes = self._exempt_bytes = 0
         self._received_s = self._loop.time()
         self._has_whole_requests = False
-        """Since the last call of `idle_s`; reading the clock for each request would cost too much."""
+        """Whether a request has arrived since the last call of `idle_s`. Reading the clock for each one would cost too
+        much."""
         self._begun_s: float | None = None
 
     def idle_s(self, now_s: float) -> float:
-        """Return how long the client has sent nothing, at most; called every second."""
+        """Return how long the client has sent nothing. It is called every second, and is only as exact as that."""
         if self._has_whole_requests:
             self._has_whole_requests = False
             self._received_s = now_s

@@ -59,7 +59,8 @@ class OutgoingAnswers:
         self._queue: deque[Buffer] = deque()
         self._sent_of_first = 0
         self.queued_bytes = 0
-        """Answers behind what the socket has not accepted: whole buffers, in memory until their last byte has left."""
+        """The size of the queued answers. Each buffer counts whole, since it stays in memory until its last byte has
+        left."""
         self._kept_bytes = 0
         self._held_bytes = 0
         self._given_bytes = self._taken_bytes = 0

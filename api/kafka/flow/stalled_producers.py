@@ -21,7 +21,7 @@ from metadata.image import Image
 from wire.errors import RefusedError
 
 STALLED_S: Final = 2.0
-"""librdkafka repeats a refused TxnOffsetCommit after 0.5 s."""
+"""A producer counts as stalled after this time. A working librdkafka repeats a refused TxnOffsetCommit after 0.5 s."""
 PRODUCERS_MAX: Final = 10_000
 FIRST_LEADER_EPOCH: Final = 0
 
@@ -35,13 +35,14 @@ class _Offsets:
 
 
 class StalledProducers:
-    """Those of one node."""
+    """Watches the transactions that this node coordinates for producers that have stalled."""
 
     def __init__(self, transactions: TransactionHost, image: Callable[[], Image]) -> None:
         self._transactions = transactions
         self._image = image
         self._latest = OrderedDict[int, _Offsets]()
-        """By a hash, since an id may have 32 KiB; the most recent come last."""
+        """The offsets that producers last added, the most recent last. The key is a hash, since an id may have 32
+        KiB."""
 
     def on_offsets_added(self, transactional_id: str, offsets: TransactionPartition, close: Callable[[], None]) -> None:
         """Watch the transaction until it ends; `close` closes the producer's connection."""

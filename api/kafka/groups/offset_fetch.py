@@ -79,7 +79,7 @@ async def _when_confirmed(
     groups: list[OffsetFetchResponseGroup],
     doubtful: Mapping[GroupShard, list[str]],
 ) -> OffsetFetchResponse:
-    """A consumer that starts at an outdated offset would process records twice (T5)."""
+    """Answer once the coordinator is confirmed: a consumer that starts at an old offset reads records twice (T5)."""
     codes = await asyncio.gather(*(shard.confirm_leadership() for shard in doubtful))
     refused = {
         group_id: OffsetFetchResponseGroup(group_id, error_code=code)

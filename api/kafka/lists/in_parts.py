@@ -156,7 +156,7 @@ class _JoinedEntry:
                 entries.append(inner.entry)
 
     def _add_other_lists(self, share: Any) -> None:
-        """These are brokers, by their id, which a part may name as leaders."""
+        """Merge the share's other lists, which name the leaders of its partitions, without repeating a broker."""
         for field, value in structs.asdict(share).items():
             if field != self._path[0] and value and isinstance(value, list):
                 brokers = {one.node_id: one for one in (*getattr(self.entry, field), *value)}

@@ -118,7 +118,10 @@ class Login:
         return SaslAuthenticateResponse(error_message=None, auth_bytes=answer, session_lifetime_ms=lifetime_ms)
 
     def _log(self, error: LoginError) -> None:
-        """Unknown names stay out of the log: they may be passwords, typed into the wrong field."""
+        """Log a failed login.
+
+        The name of an unknown user is left out, since it may be a password in the wrong field.
+        """
         user = error.user if error.user in self._node.image.access.users else None
         self._node.audit.login_failed(FailedLogin(self.address, self._listener.name, self._mechanism, user, str(error)))
 

@@ -22,11 +22,11 @@ from wire.messages.sasl_handshake import SaslHandshakeRequest
 from wire.schema import Buffer, Message
 
 LOGIN_DEADLINE_S: Final = 30.0
-"""From the connection on; a client may need some seconds to get a token."""
+"""The time from the connect to the end of the login; a client may need some seconds to get a token."""
 LOGIN_REQUESTS_MAX: Final = 20
 """A login takes up to five. More would keep the loop busy, and pile up answers that the client does not read."""
 LARGE_BYTES: Final = 16 * 1024
-"""Most logins take less. Larger ones get through while all on this node take less than `ALL_BYTES_MAX`."""
+"""Most logins are smaller. A larger one is read only while all logins of this node hold less than `ALL_BYTES_MAX`."""
 ALL_BYTES_MAX: Final = 32 * 1024 * 1024
 LOGIN_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 _LENGTH: Final = struct.Struct(">i")

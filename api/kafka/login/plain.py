@@ -9,7 +9,7 @@ from broker.access.identity import user_principal
 from wire.errors import RefusedError
 
 RETRY_S: Final = 0.05
-"""While too many passwords wait to be checked; the login's deadline ends this."""
+"""The pause before another attempt while too many passwords wait for their check, until the login's deadline."""
 
 
 class PlainExchange:

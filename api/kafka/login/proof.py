@@ -6,7 +6,7 @@ from metadata.access.access_state import AccessState
 from metadata.access.credentials import ScramCredential, ScramMechanism
 
 FAILED: Final = "wrong user name or password"
-"""Also for users that do not exist."""
+"""The message of a failed login. It is the same for a user that does not exist."""
 
 
 class LoginError(Exception):
@@ -33,7 +33,7 @@ class Proof(NamedTuple):
     principal: str
     is_node: bool = False
     credential: CheckedCredential | None = None
-    """The login ends with it; None: with the connection."""
+    """The login ends when this credential is changed or deleted; None: it lasts as long as the connection."""
     lifetime_ms: int | None = None
     """The rest of a token's lifetime; None: without end."""
 

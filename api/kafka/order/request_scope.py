@@ -83,7 +83,7 @@ ALL_GROUPS: Final = Scope(State.GROUPS, None)
 
 
 def produced_partitions(caller: Caller, request: ProduceRequest) -> Scope:
-    """Return no partitions with acks=0, which has no answer to wait for."""
+    """Return the partitions of a Produce; none with acks=0, which has no answer to wait for."""
     topics = caller.listener.context.node.image.topics
     names: set[object] = set()
     for topic in request.topic_data if request.acks else ():
@@ -145,7 +145,7 @@ def all_groups(*_: object) -> Scope:
 
 
 def one_transaction(_: Caller, request: InitProducerIdRequest | AddOffsetsToTxnRequest | EndTxnRequest) -> Scope:
-    """Return none for a producer that is only idempotent."""
+    """Return the request's transactional id; an empty scope for a producer that is only idempotent."""
     return Scope(State.TRANSACTIONS, frozenset((request.transactional_id,) if request.transactional_id else ()))
 
 

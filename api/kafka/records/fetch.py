@@ -47,9 +47,9 @@ IDS_SINCE: Final = 13
 REPLICA_EPOCH_SINCE: Final = 15
 READ_COMMITTED: Final = 1
 AT_ONCE: Final = 2_000
-"""More partitions are taken from a request, and put into an answer, in steps."""
+"""A request or an answer with more partitions than this is handled in steps."""
 SESSION_PARTITIONS_MAX: Final = 100_000
-"""As many as a request may have: a session could grow with each one."""
+"""The most partitions of a session, as of one request. Without it, each request could make a session grow."""
 NO_DIVERGENCE: Final = EpochEndOffset()
 
 
@@ -286,7 +286,7 @@ def _as_read(answers: Answers) -> Answers:
 
 
 def _partitions_count(request: FetchRequest) -> int:
-    """A topic counts as one more."""
+    """Return the number of partitions in the request, plus one for each topic."""
     count = 0
     for topic in request.topics:
         count += 1 + len(topic.partitions)

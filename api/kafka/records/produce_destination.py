@@ -22,7 +22,7 @@ from wire.messages.produce import (
 from wire.record_batch import HEADER_BYTES, LENGTH_END
 
 BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
-"""A thread checks larger batches."""
+"""A larger batch takes the usual way, where a thread checks it."""
 NO_RECORDS_BYTES: Final = 4
 """After the index of the only partition, a request without records has so many bytes: in flexible versions a length of
 one byte and three empty lists of tags, in others a length of four bytes."""
@@ -35,7 +35,7 @@ _LENGTH: Final = Struct(">i")
 
 
 class Destination:
-    """A partition as the requests of one client name it, and their answer without its numbers."""
+    """A partition as one client's requests name it, with a prepared answer that lacks only the numbers."""
 
     __slots__ = (
         "_after",
@@ -76,7 +76,7 @@ class Destination:
         return frame.header.api_key == produce.API_KEY and bytes(frame.body[: len(self.name)]) == self.name
 
     def batch_of(self, frame: RequestFrame) -> memoryview | None:
-        """The records of a request that begins with `name`; None unless they are one batch for the short way."""
+        """Return the batch of a request that begins with `name`; None if the request must take the usual way."""
         if frame.header.api_version != self.version:
             return None
         records = _only_batch(frame.body, len(self.name), is_flexible=self.is_flexible)
@@ -95,7 +95,7 @@ class Destination:
         return ProduceResponse([TopicProduceResponse(topic.name, topic.topic_id, [partition])])
 
     def encoded(self, correlation_id: int, base_offset: int, timestamp_ms: int, log_start_offset: int) -> bytes:
-        """The `response` as `ServerConnection.respond` encodes it."""
+        """Return the bytes of `response`, as `ServerConnection.respond` would encode it."""
         return self._pack(
             self._size, correlation_id, self._before, base_offset, timestamp_ms, log_start_offset, self._after
         )

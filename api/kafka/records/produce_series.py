@@ -1,4 +1,4 @@
-"""Repeated Produce requests for one partition that have arrived together: one append, so one write, for all.
+"""Appends the Produce requests for one partition that have arrived together (a series) with a single write.
 
 A series never waits for more requests. It is appended whole or not at all. If the log refuses one of its batches, has
 it already, or would begin a new segment, nothing is written. Each request is then handled alone, and gets its own

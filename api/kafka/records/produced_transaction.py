@@ -78,7 +78,7 @@ class ProducedTransaction:
         return True
 
     def _code_for_client(self, code: ErrorCode) -> ErrorCode:
-        """Every producer retries NOT_ENOUGH_REPLICAS, but not the codes of coordinators."""
+        """Return a code that the client knows. It retries NOT_ENOUGH_REPLICAS, but not a coordinator's codes."""
         if code is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
             return code
         if code is ErrorCode.TRANSACTION_ABORTABLE and self._version < ABORTABLE_SINCE:

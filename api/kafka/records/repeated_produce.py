@@ -1,12 +1,14 @@
-"""The short way of a Produce that repeats an earlier one of its connection, except for the records.
+"""A fast path for a Produce that equals an earlier one of its connection, except for the records.
 
 A producer names the same partition again and again, in the same bytes. Such a request is not decoded, its topic and
-rights are not looked up, and its answer is made from bytes of which only the numbers change.
+rights are not looked up, and its answer is made from prepared bytes in which only the numbers change. Requests that
+arrive together are appended together (`ProduceSeries`).
 
-Invariant: client and log get what `produce.handle` would give them. So a known partition is forgotten with the image,
-the identity and the ACLs that it was found with (S7, S17), the records go through the same `Replica.append_now`, and
-everything unusual takes the usual way: a request that must wait for earlier ones (S14), several batches, a check in a
-thread, the first batch of a transaction. Requests that arrive together are appended together (`ProduceSeries`).
+Invariant: the client and the log get the same as from `produce.handle`, the usual way. Therefore:
+- the known partitions are forgotten when the image, the client's identity or the ACLs change (S7, S17);
+- the records go through the same `Replica.append_now`;
+- anything unusual takes the usual way: a request that must wait for earlier ones (S14), several batches, a check in a
+  thread, or the first batch of a transaction.
 """
 
 import asyncio
@@ -102,7 +104,7 @@ class PendingProduce(PendingAnswer):
 
 
 RepeatedAnswer = bytes | Message | PendingProduce | None
-"""Encoded, a refusal, pending, or none (acks=0)."""
+"""The answer to a repeated Produce: encoded bytes, a refusal, one that is pending, or None with acks=0."""
 
 
 class RepeatedProduces:
@@ -120,12 +122,14 @@ class RepeatedProduces:
         self._order = order
         self._by_name: dict[bytes, Destination] = {}
         self._starts: tuple[int, ...] = ()
-        """Where the records may begin: how long the keys of `_by_name` are."""
+        """The positions in a request at which its records may begin, which are the lengths of the keys of
+        `_by_name`."""
         self._image: Image | None = None
         self._identity: Identity | None = None
         self._rights_changes = 0
         self._single_count = 0
-        """How many of the next requests were a series that is not appended; the sample has counted them."""
+        """How many of the next requests belong to a series that failed. They are handled one by one, and the sample of
+        checked batches has counted them already."""
 
     def handle(self, served: ServedApi, frame: RequestFrame, began_s: float) -> RepeatedAnswer | NotRepeated:
         """Append the records and return the answer, or NOT_REPEATED with nothing done."""
@@ -150,7 +154,7 @@ class RepeatedProduces:
     def handle_series(
         self, served: ServedApi, frames: deque[RequestFrame], began_s: float, *, count_max: int
     ) -> list[RepeatedAnswer]:
-        """Append the first of two or more requests together, and return their answers; none with nothing written."""
+        """Append the leading requests of `frames` together and return their answers; empty if nothing was written."""
         destination = None if self._single_count else self._recognise(frames[0])
         if destination is None or not destination.is_named_by(frames[1]):
             return []
@@ -198,7 +202,7 @@ class RepeatedProduces:
         return None
 
     def _check_if_due(self, replica: Replica, batch: memoryview) -> CheckedBatches | None:
-        """Read the records of the batch if the sample has it."""
+        """Check all records of the batch if it is the next one of the connection's sample."""
         if not self.caller.record_checks.is_due(batch):
             return None
         now_ms = self.caller.listener.context.node.machine.clock.wall_ms()
@@ -240,7 +244,7 @@ class RepeatedProduces:
         self._rights_changes = node.authorizer.changes
 
     def _find(self, version: int, request: ProduceRequest) -> Destination | None:
-        """The destination of such requests; None if the client may not send them, or needs to ask each time."""
+        """Return the destination of such requests; None if they are refused, or need a check of rights each time."""
         (data,) = request.topic_data
         index, acks = data.partition_data[0].index, request.acks
         context = self.caller.listener.context

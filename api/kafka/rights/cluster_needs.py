@@ -1,4 +1,4 @@
-"""What the APIs for brokers and configs need: configs the resource that they belong to, all others the cluster."""
+"""The rights for the APIs of brokers and configs: on the topic or group that has the configs, else on the cluster."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -53,7 +53,7 @@ CONFIGURED: Final = {
 
 
 def describe_cluster(rights: Rights, _: int, request: DescribeClusterRequest) -> Remainder | None:
-    """Nothing; the answer has the operations that the client may do."""
+    """Require no right, and add to the answer the operations that the client may do."""
     if not request.include_cluster_authorized_operations:
         return None
 
@@ -69,7 +69,7 @@ def describe_cluster(rights: Rights, _: int, request: DescribeClusterRequest) ->
 
 
 def _configs(operation: Operation, answers: str, answer: Callable[[int, str | None, int, str], Message]) -> Needs:
-    """The operation on each resource; `answer` takes code, message, resource type and name."""
+    """Require the operation on each resource; `answer` builds a refusal from code, message, resource type and name."""
 
     def refusal(rights: Rights, resource: Any) -> RefusedError | None:
         resource_type = CONFIGURED.get(resource.resource_type)

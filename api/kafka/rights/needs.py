@@ -19,7 +19,7 @@ Item = TypeVar("Item")
 
 
 class Remainder(NamedTuple):
-    """What the handler answers, and what is then added to its answer or taken from it."""
+    """The part of a request that the handler gets, and the function that completes the handler's answer."""
 
     request: Any
     complete: Callable[[Any], Any]
@@ -32,11 +32,11 @@ Needs = Callable[[Rights, int, Any], Verdict]
 
 
 def nothing(*_: object) -> None:
-    """Every client may send this."""
+    """Require no right: every client may send this request."""
 
 
 def cluster(operation: Operation) -> Needs:
-    """The operation on the cluster."""
+    """Require the operation on the cluster."""
 
     def needs(rights: Rights, _: int, __: Any) -> None:
         rights.require(operation, ResourceType.CLUSTER)
@@ -45,7 +45,7 @@ def cluster(operation: Operation) -> Needs:
 
 
 def group(operation: Operation) -> Needs:
-    """The operation on the group of the request."""
+    """Require the operation on the group of the request."""
 
     def needs(rights: Rights, _: int, request: Any) -> None:
         rights.require(operation, ResourceType.GROUP, request.group_id)
@@ -56,7 +56,7 @@ def group(operation: Operation) -> Needs:
 def topics(
     operation: Operation, refuse: Callable[[Any, RefusedError], Message], *, name: str = "name", answers: str = "topics"
 ) -> Needs:
-    """The operation on each topic of the request; `refuse` makes the answer for one, in the field `answers`."""
+    """Require the operation on each topic; `refuse` builds the refusal of one, for the answer's field `answers`."""
 
     def needs(rights: Rights, _: int, request: Any) -> Verdict:
         allowed, refused = divide(
@@ -83,7 +83,7 @@ def divide(
 
 
 def without(request: Any, items: str, allowed: list[Any], answers: str, refusals: list[Any]) -> Remainder:
-    """The request with only the allowed items in a field, and an answer with the refusals in another."""
+    """Keep only `allowed` in the request's field `items`, and add `refusals` to the answer's field `answers`."""
 
     def complete(answer: Any) -> Any:
         return structs.replace(answer, **{answers: [*getattr(answer, answers), *refusals]})

@@ -94,7 +94,7 @@ def _leaving_out(rights: Rights) -> Callable[[Any], Any]:
 
 
 def _adding(refusals: list[Any]) -> Callable[[Any], Any]:
-    """For an answer, or the answer of a group, unless it failed as a whole."""
+    """Return a function that adds refused topics to an answer or one group's part, unless that has an error."""
 
     def complete(answer: Any) -> Any:
         return answer if answer.error_code else structs.replace(answer, topics=[*answer.topics, *refusals])

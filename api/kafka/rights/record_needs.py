@@ -63,7 +63,7 @@ def _produce_asking(rights: Rights, request: ProduceRequest, written: set[TopicK
 
 
 def _closing(refused: RefusedError) -> Callable[[object], NoReturn]:
-    """Without an answer, the end of the connection reports the refusal."""
+    """Return a step that closes the connection, since a Produce with acks=0 has no answer for the refusal."""
 
     def complete(_: object) -> NoReturn:
         raise NoAnswerError(refused.message)

@@ -1,6 +1,7 @@
 """What the client of one request may do, by name.
 
-Invariant: nothing is looked up before, so the refusal is the same for a resource that does not exist.
+Invariant: rights are checked before a resource is looked up, so the refusal is the same for a resource that does not
+exist.
 """
 
 from typing import Final
@@ -24,7 +25,7 @@ CODES: Final = {
 
 
 NAME_SHOWN_MAX: Final = 249
-"""An answer may repeat the refusal for each partition."""
+"""A refusal shows no more of a name than this, since an answer may repeat it for each partition."""
 
 
 class Rights:

@@ -17,7 +17,7 @@ from wire.messages.list_transactions import ListedTransaction, ListTransactionsR
 
 LABELS: Final = {state: state.label for state in State}
 KNOWN_STATES: Final = frozenset({*LABELS.values(), "PrepareEpochFence"})
-"""Kafka passes through the last on its way to PrepareAbort."""
+"""The states that a filter may name. PrepareEpochFence exists only in Kafka, on the way to PrepareAbort."""
 
 
 def handle(

@@ -72,7 +72,7 @@ async def _commit(
     topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
 
     def check_topics() -> None:
-        """The offset of a topic that was deleted during the verification would count for the next of its name (S17)."""
+        """Refuse if a topic was deleted during the verification: a new one of its name would get the offset (S17)."""
         if any(node.image.topic_ids.get(name) != topic_id for name, topic_id in topic_ids.items()):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic was deleted meanwhile")
 

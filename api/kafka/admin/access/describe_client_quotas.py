@@ -1,6 +1,7 @@
 """DescribeClientQuotas 0-1: quotas by user, client id and address (KIP-546). 1: flexible.
 
-Each component of the filter must match: an exact name, the default, or any of them. Strict: nothing else limits.
+Each component of the filter must match: an exact name, the default, or any of them. With `strict`, entities that have
+further components do not match.
 """
 
 from collections.abc import Callable
