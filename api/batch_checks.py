@@ -50,7 +50,8 @@ class BatchSample:
     def is_due(self, batch: Buffer) -> bool:
         """Return whether to decode the records of this batch.
 
-        After each decoded batch, as many are skipped as its cost: in total that adds a few percent.
+        After a batch is decoded, as many batches are skipped as it had units of cost. So the decoding adds a few
+        percent in total.
         """
         codec = batch[ATTRIBUTES_AT + 1] & CODEC_MASK
         unread = self._unread[codec]
@@ -64,7 +65,7 @@ class BatchSample:
         return True
 
     def is_next_due(self, batch: Buffer) -> bool:
-        """Return what `is_due` would, which counts the batch."""
+        """Return what `is_due` would return, but without counting the batch."""
         return not self._unread[batch[ATTRIBUTES_AT + 1] & CODEC_MASK]
 
 

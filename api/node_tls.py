@@ -82,7 +82,7 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
 
 
 def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Image]) -> None:
-    """Let the replication listener offer TLS 1.3 until the cluster is upgraded: older releases fetch with no other."""
+    """Let the replication listener offer TLS 1.3 until the cluster is upgraded, since older brokers use only that."""
     name = config.replication_listener
     if name is None or name not in tls.kafka or tls.kafka[name].current.maximum_version != ssl.TLSVersion.TLSv1_2:
         return
@@ -102,7 +102,7 @@ def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Im
 
 
 def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
-    """Drop a choice of suites with which no client could connect, since all are for another kind of key."""
+    """Ignore `ssl.cipher.suites` if all of its suites need another kind of key, so that no client could connect."""
     if tls.choice.has_1_3 or not tls.choice.ciphers:
         return tls
     client = client_context()

@@ -60,7 +60,7 @@ def openssl_reason(error: OSError) -> str:
 
 @contextlib.contextmanager
 def _file(pem: Pem) -> Iterator[Path]:
-    """The file to load; text gets one of its own, which only this user can read, for a moment."""
+    """Provide the PEM as a file. PEM that is given as text gets a temporary file, which only this user can read."""
     if pem.path is not None:
         try:
             with pem.path.open("rb"):  # OpenSSL does not name the file that it can't open

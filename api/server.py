@@ -69,10 +69,10 @@ EXIT_USAGE: Final = 2
 READY_POLL_S: Final = 0.01
 NOT_READY_LOG_S: Final = 10.0
 ALONE_S: Final = 1.0
-"""Without a leader of the quorum for this long, a node has started as far as it can, and waits for other voters."""
+"""If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
 DRAIN_S: Final = 5.0
 STOP_S: Final = 8.0
-"""For the handover and then the drain, since Docker kills a container that has not stopped after 10 s."""
+"""The time for the handover and the drain together: Docker kills a container that has not stopped after 10 s."""
 FIRST_USER_S: Final = 10.0
 KAFKA_IDLE_S: Final = 600.0
 """As in Kafka, whose clients close idle connections after 9 minutes."""
@@ -138,7 +138,7 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
 def _run(
     config: NodeConfig, serve: Callable[..., Coroutine[Any, Any, int]], formation: Formation | None, *, is_new: bool
 ) -> int:
-    """Run the node, and start it again whenever all that it has in memory turns out to be of another history (S22)."""
+    """Run the node, and start it again if the cluster's metadata was restored while it ran (S22)."""
     while True:
         try:
             return asyncio.run(serve(formation, is_new=is_new))

@@ -32,11 +32,11 @@ from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 HTTP_APIS: Final = {QuotaKey.PRODUCER_BYTE_RATE: ApiKey.PRODUCE, QuotaKey.CONSUMER_BYTE_RATE: ApiKey.FETCH}
-"""The HTTP routes that do the same, by the quota that they use."""
+"""The Kafka API whose faults also apply to an HTTP route, by the quota that the route uses."""
 ERROR_OF_WHOLE: Final = frozenset(
     {ApiKey.API_VERSIONS, ApiKey.DESCRIBE_CLUSTER, ApiKey.LIST_GROUPS, ApiKey.LIST_TRANSACTIONS}
 )
-"""Their answers name nothing that the error could be about."""
+"""APIs whose requests name no topic or group that an error could be about, so that the whole request fails."""
 
 
 class Fault(NamedTuple):

@@ -63,13 +63,13 @@ class HttpSettings:
     allowed_hosts: frozenset[str] = frozenset()
     """More names for this node (`http.allowed.hosts`), in lower case; pages there may change something."""
     allowed_origins: frozenset[str] = frozenset()
-    """Whose web pages may use the API as programs do (`http.allowed.origins`), in lower case."""
+    """The origins whose web pages may use the API like any other client (`http.allowed.origins`), in lower case."""
     receipts_have_date_times: bool = False
     """Whether receipts have RFC 3339 instead of milliseconds (`http.receipt.timestamp.format`)."""
     schema_registry_url: str = field(default="", repr=False)
     """Where the schemas of records are, perhaps with a user and a password; empty: nowhere."""
     needs_login: bool = False
-    """Other machines reach the node: without access control, their clients must log in to do anything."""
+    """Whether other machines reach the node. Their clients must then log in, even while access control is off."""
     principal_of_certificate: Callable[[bytes], str] | None = None
     """The principal for a client's certificate in DER; None: clients show none (`http.ssl.client.auth`)."""
     scheme: str = "http"
@@ -77,4 +77,5 @@ class HttpSettings:
     proxy_ssl: SSLContext | None = None
     """Trusted authorities for forwarding over https."""
     backlog: int = 1024
-    """With a shorter queue, 1,000 clients that connect at once wait 1.5 s."""
+    """The length of the queue of connections to accept. With a shorter one, 1,000 clients that connect at once wait 1.5
+    s."""

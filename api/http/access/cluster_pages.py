@@ -1,10 +1,10 @@
-"""The console's pages at other nodes of this cluster count as this node's own.
+"""Lets the console's pages that another node of this cluster has served use this node's API.
 
-A page that a node has served goes on at another one when its own goes away. It comes from the address under which the
-cluster knows that node. Without TLS, others may serve pages there too: those who control the name, or who take the port
-while the node is down. So the page gets no more than any program: it logs in with what its user has typed, and writes
-with a header that no form can send. Browsers ask before they send it (`cross_origin.py`), and then add no password or
-certificate that they have.
+When a node goes down, the console in the browser turns to another one. Its origin is then the advertised address of the
+first node. Without TLS an attacker could serve pages at that origin too, by controlling the name or by taking the port
+while the node is down. So such a page gets no more trust than any other client: it logs in with what its user has
+typed, and its writes carry a header that no HTML form can send. A browser sends that header only after a CORS preflight
+(`cross_origin.py`), and then adds no stored password or certificate.
 """
 
 from __future__ import annotations

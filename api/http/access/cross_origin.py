@@ -1,7 +1,7 @@
 """CORS: browsers let pages of `http.allowed.origins` and of the cluster's own nodes read this node's answers.
 
-Each page logs in by a header of its own: browsers show it no answer to a request with the passwords or certificates
-that they have themselves.
+Such a page must set its own `Authorization` header. Credentials are not allowed, so a browser hides the answer from the
+page if the request used a password or certificate that the browser has stored.
 """
 
 from __future__ import annotations

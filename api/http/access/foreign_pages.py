@@ -1,4 +1,4 @@
-"""Refuses what web pages of others make a browser send: writes to this node, and anything after DNS rebinding.
+"""Refuses requests that foreign web pages make a browser send: all writes, and after DNS rebinding reads too.
 
 A browser names the page that a write comes from (`Origin`, `Sec-Fetch-Site`), and no page can change that. A page
 whose own name leads to this node's address (DNS rebinding) counts as this node's own to the browser; only `Host` gives

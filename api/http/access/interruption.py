@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from broker.access.authorizer import Authorizer
 
 TIMER_S: Final = 0.01
-"""Loops call up to their clock's resolution too early."""
+"""Added to a timer, since the event loop may call it early by up to the resolution of its clock."""
 
 
 class _Interruptible:

@@ -38,7 +38,7 @@ class Login(NamedTuple):
     challenge: str = ""
     """For `WWW-Authenticate`: how to log in; empty if no client can."""
     has_ended: Callable[[], bool] | None = None
-    """Whether the user or the token is no longer valid; None: it is as long as the connection."""
+    """Returns whether the user or the token is no longer valid; None if the login lasts as long as the connection."""
     ends_at_s: float | None = None
     """When the token expires, by the loop's clock."""
 
@@ -82,7 +82,7 @@ async def log_in(
 
 
 def check_login(login: Login, request: web.Request, control: AccessControl) -> None:
-    """Raise 401 for an anonymous client on another machine that no ACL would stop."""
+    """Raise 401 for an anonymous client on another machine, unless ACLs are enforced and decide instead."""
     is_unknown = login.identity.principal == ANONYMOUS and not is_loopback(request.remote or "")  # not what it says
     if is_unknown and control is not AccessControl.ON:
         raise not_authenticated("clients on other machines must log in", login.challenge or BASIC)
@@ -137,7 +137,7 @@ def _by_certificate(node: Node, request: web.Request, principal_of: Callable[[by
 
 @lru_cache(maxsize=1024)
 def _mapped(principal_of: Callable[[bytes], str], certificate: bytes) -> str:
-    """Remembered, as each request of a connection shows the same certificate."""
+    """Return the certificate's principal. It is cached, since each request of a connection has the same certificate."""
     return principal_of(certificate)
 
 

@@ -34,7 +34,7 @@ class Need(NamedTuple):
 
 
 Needs: TypeAlias = tuple[Need, ...]
-"""All of them are needed."""
+"""The rights of a route; a client must have all of them."""
 NOTHING: Final[Needs] = ()
 
 
@@ -80,11 +80,11 @@ ALTER_CLUSTER: Final = (cluster(Operation.ALTER),)
 
 
 def unreported(needs: Needs) -> Needs:
-    """The needs of the report's own routes: an operator who reads it must not find that request in it."""
+    """Mark needs as not reported, so that an operator who reads the report of refusals does not appear in it."""
     return tuple(need._replace(is_reported=False) for need in needs)
 
 
 DESCRIBE_CONFIGS: Final = (cluster(Operation.DESCRIBE_CONFIGS),)
 ALTER_CONFIGS: Final = (cluster(Operation.ALTER_CONFIGS),)
 LOGIN: Final = (Need(Operation.DESCRIBE, ResourceType.CLUSTER, or_login=True),)
-"""As Kafka's listeners, which tell each client that has logged in about the cluster."""
+"""A login is enough, as on Kafka's listeners, where every client that has logged in learns about the cluster."""

@@ -1,12 +1,12 @@
-"""Requests between nodes: the sender signs for which client it asks, and the receiver believes nobody else.
+"""Signs requests between nodes, so that the receiver can believe for which client the sender asks.
 
 The signature is an HMAC with the cluster's secret over the client, the request line and the headers of `node_headers`.
-It counts once: for one registration of the receiver, and one sequence number of one registration of the sender. So no
-clock takes part, and a copy of the request is refused, also after a restart. The body is not signed: HTTPS protects it.
+It also covers the broker epochs of both nodes and a sequence number, and is accepted only once. So a replayed request
+is refused, also after a restart, without any use of clocks. The body is not signed: HTTPS protects it.
 
-A cluster before metadata version 2 has no secret, and its nodes believe these headers from every client; without a
-signature, so they do while access control is off. A refusal means to a node that its metadata, or the receiver's, is
-older than the other's: it tries again.
+Below metadata version 2 the cluster has no secret, and nodes believe these headers from every client. Later they
+believe unsigned headers only while access control is off. A sender whose signature is refused tries again, since the
+cause is that one of the two nodes has older metadata.
 """
 
 from __future__ import annotations
@@ -144,7 +144,7 @@ class NodeSignature:
         return claim.sender_epoch == epoch and window.accept(claim.sequence)
 
     async def _wait_for(self, index: int) -> None:
-        """Wait for a right that the client may have got a moment ago at the other node."""
+        """Wait briefly for the metadata up to `index`, in which the client may have got a new right."""
         with contextlib.suppress(TimeoutError):
             await self._node.quorum.wait_applied(index, timeout_s=ACCESS_WAIT_S)
 

@@ -1,4 +1,4 @@
-"""Quotas of HTTP clients: who is above one gets 429 until the time in `Retry-After` is over.
+"""Quotas of HTTP clients: a client above one gets 429 until the time in `Retry-After` is over.
 
 A client is its user, and the client id that it may name in `Client-Id`. Writes count with their bodies, reads with
 their answers before compression, searches with the stored bytes that they read. A request counts at the node that got
@@ -66,7 +66,7 @@ class ClientQuota:
         return self._usage.charge(READS, self._client, size_bytes)
 
     def bound_read(self, size_bytes: int) -> int:
-        """Return how much a stream reads at once: the quota would forget a larger excess before it is waited for."""
+        """Limit one read of a stream to the quota's burst, since the quota would forget a larger excess too soon."""
         return min(size_bytes, self._usage.burst(READS, self._client)) if self._usage.is_active else size_bytes
 
     async def pace(self, request: web.Request) -> None:

@@ -8,7 +8,7 @@ SIZE: Final = 4096
 
 
 class SequenceWindow:
-    """Each number has a place that it shares with those `SIZE` before and after; the highest one is remembered."""
+    """A ring of `SIZE` places. Each number has the place `number % SIZE`, which remembers the highest one so far."""
 
     __slots__ = ("_highest",)
 

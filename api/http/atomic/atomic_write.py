@@ -56,7 +56,7 @@ class AtomicWrite:
         self._writer = None if batch.writer is None else ids.of_writer(batch.writer, principal)
 
     async def run(self, *, body_bytes: int, transaction_timeout_ms: int) -> Receipt:
-        """Return the receipt when all markers are committed; of a repeat, which leaves `outcome`, the first one.
+        """Return the receipt when all markers are committed. A repeat gets the first receipt, and leaves `outcome`.
 
         Raises ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
         """
@@ -78,7 +78,7 @@ class AtomicWrite:
             await self._retries.pause()
 
     async def _find_repeat(self) -> Receipt | None:
-        """Look without fencing: a late copy of a request must not abort the writer's next batch."""
+        """Return the stored receipt if this is a repeat. It fences no producer, which could abort the next batch."""
         if self._writer is None or not self._node.transactions.has_topic:
             return None
         found = await self._writer.look_up(self._retries)
@@ -91,7 +91,7 @@ class AtomicWrite:
             check_partition(topics[one.topic_name], one.partition_id)
 
     async def _attempt(self, own: TransactionalId, plan: Plan, timeout_ms: int) -> Receipt | None:
-        """None: this transaction will never commit."""
+        """Run one transaction and return its receipt; None if it will never commit, so that another may begin."""
         earlier_reason = self._retries.reason
         try:
             async with asyncio.timeout(timeout_ms / 1000):

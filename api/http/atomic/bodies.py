@@ -15,9 +15,9 @@ from api.http.writes.records_v3 import STORED, EntryId, ProduceBatchResponseSucc
 from api.http.writes.request_writes import TIMEOUT_MS_MAX
 
 PARTITIONS_MAX: Final = 1_000
-"""Each record of the coordinator's log names all partitions of its transaction."""
+"""The limit is low because each record of the coordinator's log names all partitions of its transaction."""
 TRANSACTION_TIMEOUT_MS: Final = 3_000
-"""If the node was also the coordinator, its death holds readers for a failover (6 s) and then for this time."""
+"""The default is short: if the node dies and was the coordinator too, readers wait for a failover and then for this."""
 
 WriterName = Annotated[str, Meta(min_length=1, max_length=249)]
 GroupName = Annotated[str, Meta(min_length=1, max_length=GROUP_ID_LENGTH_MAX)]

@@ -27,7 +27,7 @@ from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
 STABLE_WAIT_MS: Final = TRANSACTION_TIMEOUT_MS + 2_000
-"""Other atomic batches have their markers within this time; nothing waits for a transaction that is older."""
+"""The longest wait for older transactions. Atomic batches end within it; one that is open for longer is not awaited."""
 
 
 class AppendFailure(Struct, frozen=True):

@@ -173,7 +173,10 @@ async def _check_nothing_skipped(
 
 
 async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: ConsumedRange, at: int) -> int | None:
-    """Return the first offset from `at` on and before the range that has or may get a record. Needs its own task."""
+    """Return the first offset between `at` and the consumed range that has or may get a record; None if none has.
+
+    Run it in a task of its own, since it sets the task's requester to this node.
+    """
     if (topic := context.node.image.topic(consumed.topic_name)) is None:
         raise topic_not_found(consumed.topic_name)
     REQUESTER.set(Identity(node_principal(context.node.broker_id), "", is_node=True))

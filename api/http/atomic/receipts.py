@@ -28,7 +28,7 @@ class Placement(NamedTuple):
 
 
 class BatchIdentity(NamedTuple):
-    """By what a writer's repeat is recognised."""
+    """What identifies the repeat of a writer's batch: its sequence and a digest of its content."""
 
     sequence: int
     digest: bytes
@@ -43,7 +43,7 @@ class Receipt(Struct, frozen=True, array_like=True):
 
 
 def identity_of(batch: AtomicBatch) -> BatchIdentity | None:
-    """None without a writer. The layout of the JSON does not count, nor which instance has read the records."""
+    """Return the batch's identity; None without a writer. The JSON's layout and the consumer instance do not count."""
     if batch.sequence is None:
         return None
     places = [(entry.topic_name, entry.named_partition) for entry in batch.entries]

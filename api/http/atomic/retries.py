@@ -15,7 +15,7 @@ PAUSE_S_MAX: Final = 0.2
 
 
 class Retries:
-    """Those of one request. Raises TimeoutError instead of a pause once `should_give_up` is true."""
+    """The retries of one request. Raises TimeoutError instead of pausing once `should_give_up` is true."""
 
     def __init__(self, should_give_up: Callable[[], bool]) -> None:
         self.should_give_up = should_give_up

@@ -28,13 +28,13 @@ CLOSE_WAIT_S: Final = 0.5
 
 
 class TransactionalId:
-    """An id, and the producer that this node is for it."""
+    """A transactional id, with the producer id and epoch that this node has for it."""
 
     def __init__(self, node: Node, name: str) -> None:
         self.name = name
         self.producer: Producer | None = None
         self.timeout_ms = 0
-        """That of `producer`'s transactions."""
+        """The transaction timeout with which `producer` was initialized."""
         self.is_busy = False
         """Whether a transaction may be open or ending."""
         self._node = node

@@ -3,8 +3,8 @@
 They hold nothing about the cluster and need no login: what a page shows, it asks the HTTP API for, with the rights of
 its user. Scripts and styles come from these files only, and strings never become markup (`Content-Security-Policy`).
 
-A page names its files under a version, which their contents make, so that browsers keep them: a page that was open
-before takes one request. It also names the modules that these import, so that none waits for another one.
+The addresses of a page's files contain a hash of their contents, so browsers cache them, and a second visit takes one
+request. A page also preloads the modules that its scripts import, so that they are not fetched one after another.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FILE_LINK: Final = re.compile(r'"/console/(?!operations)([a-z_]+\.(?:css|js|svg)
 IMPORT: Final = re.compile(r'from "\./([a-z_]+\.js)"')
 LATE_IMPORT: Final = re.compile(r'import\("\./([a-z_]+\.js)"\)')
 PRELOAD: Final = '<link rel="modulepreload" fetchpriority="low"'
-"""Behind the styles, for which the first paint waits."""
+"""Modules are preloaded at low priority, after the styles for which the first paint waits."""
 MEDIA_TYPES: Final = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
@@ -103,7 +103,7 @@ def _file(_version: str, name: str, *, is_kept: bool) -> KeptReply:
 
 @lru_cache(maxsize=32)
 def _page(version: str, name: str | None, *, has_query: bool) -> KeptReply:
-    """Return the page with the addresses of its files. With a query it shows more than a list."""
+    """Return the page with the addresses of its files. With a query it also preloads the modules for details."""
     modules = _modules(["main.js", *([f"{name}.js"] if name else [])])
     if has_query and name:
         modules = _modules([*modules, *LATE_IMPORT.findall(_text(f"{name}.js"))])

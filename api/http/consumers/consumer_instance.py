@@ -316,7 +316,7 @@ class ConsumerInstance:
         return {one: error for one, error in found.items() if isinstance(error, ApiError)}
 
     def _stable_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset | None]:
-        """The committed offsets of those partitions for which no commit is under way; None if there is none."""
+        """Return the committed offset, or None, of each partition for which no commit is under way."""
         self.check()
         return self._shard.offsets.stable_offsets(self.group_id, partitions)
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
 
 INSTANCES_MAX: Final = 1_000
-"""Each costs a task and two heartbeats per second within the process: together about a tenth of a core."""
+"""Each instance costs a task and two heartbeats a second; this many take about a tenth of a core."""
 SWEEP_S: Final = 0.5
 
 

@@ -23,7 +23,7 @@ from metadata.image import Broker
 
 HOUR_S: Final = 3_600
 SHORTEST_MS: Final = 1_000
-"""A node that has just started has counted for a shorter time, which would exaggerate."""
+"""Rates are computed over at least this time, or a node that has just started would report exaggerated ones."""
 
 
 class RatesQuery(Query):

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from broker.metrics import Histogram
 
 SLICE_S: Final = 0.0005
-"""Another request takes several turns of the loop, and waits for as many slices."""
+"""The longest work between two pauses. It is short, since another request waits for a slice at each of its turns."""
 PIECES_AT_ONCE: Final = 20
 BLOCK_BYTES: Final = 32 * 1024
 """The text stays in blocks of about this size: to join and send megabytes at once holds the loop for milliseconds."""

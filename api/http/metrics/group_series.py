@@ -36,7 +36,7 @@ IDLE_S: Final = 300.0
 
 class _CommittedOffset(NamedTuple):
     shard: GroupShard
-    """Its group's coordinator. When it has moved to another node, that node has the series."""
+    """The shard that coordinates the group. Once it has moved to another node, only that node reports the series."""
     group_id: str
     """Empty: the group has no series of its own."""
     partition: TopicPartition

@@ -88,7 +88,7 @@ class _LedTopic:
         self.begin = _topic_labels(topic.name).removesuffix("}") + ',partition="'
         led = (index for index in range(len(topic.partitions)) if image.leader_of(topic, index) is not None)
         self.speaker = next(led, -1)
-        """The first partition that has a leader: its leader has the topic's own series."""
+        """The topic's first partition that has a leader. That leader reports the series of the topic as a whole."""
 
 
 class _Walk:

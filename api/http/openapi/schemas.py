@@ -113,6 +113,6 @@ def _refined(schema: Any) -> Any:
 
 
 def _without_spare_maps(alternatives: list[Schema]) -> list[Schema]:
-    """Leave out a map where another form says the same: openapi-generator makes Java of both that does not compile."""
+    """Leave out a map that repeats another form of the field: openapi-generator's Java for both does not compile."""
     others = [one for one in alternatives if "properties" in one or "additionalProperties" not in one]
     return others if any(one != {"type": "null"} for one in others) else alternatives

@@ -36,7 +36,7 @@ class InFlightBytes:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether clients that do not read their answers soon block those of others."""
+        """Whether answers hold so much that clients which do not read theirs will soon block other readers."""
         return 4 * self.answer_bytes > 3 * self.answer_bytes_max
 
     def check(self, count: int, held_bytes: int, bytes_max: int) -> None:

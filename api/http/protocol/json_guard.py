@@ -82,7 +82,7 @@ async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
 async def check_no_repeats(
     value: object, body: bytes, *, stored: Collection[str], quotes_min: int | None = None
 ) -> None:
-    """Refuse a repeated field. `quotes_min`: how many quotes any body has that decodes to `value`, if that is known."""
+    """Refuse a repeated field. `quotes_min`: the quotes that `value` needs; a body with no more repeats nothing."""
     pace = Pace()
     if quotes_min is None or b"\\" in body or body.count(b'"') != quotes_min:
         body = body.removeprefix(BYTE_ORDER_MARK)

@@ -20,7 +20,7 @@ VALUES_MAX: Final = 200_000
 """Of a body without records: twenty for each of 10,000 partitions, offsets or ACLs."""
 RECORDS_AND_HEADERS_MAX: Final = 200_000
 HEADERS_MAX: Final = 10_000
-"""Of one record."""
+"""The most headers of one record."""
 _PACKED_LISTS: Final = frozenset({*range(0x80, 0xA0), *range(0xDC, 0xE0)})
 """The first bytes of MessagePack's maps and arrays."""
 

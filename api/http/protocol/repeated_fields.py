@@ -20,10 +20,11 @@ _ESCAPED_QUOTE: Final = rb"\u0022"
 
 
 def encodes_as_given(value: Any, body: bytes) -> bool:
-    """Return whether `value` surely holds everything in `body`; False if that is uncertain.
+    """Return True if `body` surely repeats no field, and False if it may.
 
-    A struct that omits its defaults encodes to the fields that it was decoded from, if no field can be set to its
-    default. Each lost field had two quotes around its name.
+    A struct that omits its defaults encodes to exactly the fields that it was decoded from, as long as no field can be
+    set to its default. A repeated field is lost in decoding, together with the quotes around its name. So the body
+    repeats none if it has as many quotes as `value` has when it is encoded again.
     """
     if not (isinstance(value, msgspec.Struct) and value.__struct_config__.omit_defaults):
         return False

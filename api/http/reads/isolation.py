@@ -22,7 +22,7 @@ class IsolationQuery(Query):
 
 
 def forwarded_isolation(image: Image, isolation: Isolation) -> dict[str, str]:
-    """Return the query parameter for the leader; none while nodes of a release that refuses it may run."""
+    """Return the query parameter for the leader; none while the cluster may have older nodes, which refuse it."""
     return {"isolation": isolation} if image.has_transactions and isolation != READ_COMMITTED else {}
 
 

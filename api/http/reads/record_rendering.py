@@ -145,7 +145,7 @@ def as_string(content: bytes, offset: int) -> FetchedData:
 
 
 def as_json(content: bytes, offset: int) -> FetchedData:
-    """Line breaks, which JSON has only between its tokens, would end a line of NDJSON or an event of a stream."""
+    """Return the content as JSON. Line breaks become spaces, since they would end a line of NDJSON or an event."""
     json = json_text(content, offset, fix="format=auto or format=binary")
     if b"\n" in content or b"\r" in content:
         json = Raw(bytes(json).replace(b"\n", b" ").replace(b"\r", b" "))

@@ -1,4 +1,4 @@
-"""What a request brings, parsed as its route declares it."""
+"""Parses the query and the body of a request as its route declares them."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ class Call(NamedTuple):
     as_node: bool = False
     """Whether this node asks for itself, not for the client whose request it handles."""
     is_about_a_leader: bool = True
-    """Then 404 for a topic or partition means that the other node's metadata is older than this node's."""
+    """Whether the call is for a partition's leader. A 404 then means that the other node has older metadata."""
 
 
 class RelayedRequest(NamedTuple):

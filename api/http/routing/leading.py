@@ -50,9 +50,9 @@ class WriteKind(enum.Enum):
     """Whether a write may be repeated after an unknown outcome."""
 
     PLAIN = enum.auto()
-    """No: the records could be written twice."""
+    """It may not be repeated, since the records could be written twice."""
     IDEMPOTENT = enum.auto()
-    """Yes: the log detects duplicates."""
+    """It may be repeated, since the log detects duplicates."""
 
 
 class Target(NamedTuple):

@@ -80,7 +80,7 @@ class Route(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether its answer says nothing about the cluster, so that load balancers may ask under any name."""
+        """Whether the answer reveals nothing about the cluster, so that a load balancer may ask under any host name."""
         return self.needs == NOTHING
 
 

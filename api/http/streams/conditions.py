@@ -1,8 +1,8 @@
-"""Whether a JSON document meets one reading of a search's expression.
+"""Tests a JSON document against one interpretation (a reading) of a search's expression.
 
-A name with dots stands for as many steps of the path, a list for each of its elements, and a string that holds a JSON
-object for that object. Numbers are compared by their value, with all digits. Invariant: a condition visits each part of
-a document at most once, so that its cost does not depend on the expression.
+A field whose name has dots matches several steps of the path. A list matches if one of its elements does, and a string
+that holds a JSON object is searched as that object. Numbers are compared by their value, with all digits. Invariant: a
+condition visits each part of a document at most once, so that its cost does not depend on the expression.
 """
 
 import json
@@ -46,15 +46,15 @@ class Condition:
         self._text = self._fold(value)
         self._number = _number_of(value)
         self._other = _LITERALS.get(value.lower(), NO_DOCUMENT)
-        """The value as a literal, a list or an object."""
+        """The searched value as true, false, null, a list or an object; `NO_DOCUMENT` if it is none of these."""
         if value.startswith(("[", "{")):
             self._other = parse_document(value)
         self.texts = [step for step, index in zip(self._steps, self._indexes, strict=True) if step and index is None][
             -1:
         ]
-        """Every document that meets the condition has these."""
+        """Texts that occur in every document that meets the condition, for a quick test before parsing."""
         self.digits = ""
-        """It also has these, perhaps with a point between them."""
+        """Digits that occur in every such document too, perhaps with a decimal point between them."""
         if self._operator == EQUAL and self._number is not None:
             self.digits = "".join(map(str, self._number.as_tuple().digits)).strip("0")
         elif self._operator == EQUAL and self._other is NO_DOCUMENT:

@@ -1,8 +1,8 @@
 """Parse the expression of a search for a field or a header: a path, an operator and a value, as in `items[0].sku: A1`.
 
 People type it as they know it from JSON, jq or JSONPath. Where a colon may belong to a name, or quotes and spaces to
-the value, the expression has several readings, and a record matches if one of them does. Refuses (400) what other
-query languages have besides, which as plain text would find nothing without a word.
+the value, the expression has several readings, and a record matches if one of them does. Refuses (400) the further
+syntax of other query languages, since a search for it as plain text would silently find nothing.
 """
 
 import json

@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from metadata.image import Topic
 
 FETCH_S: Final = 2.0
-"""A partition without a leader delays the others for so long."""
+"""The timeout of one read, and so the longest time for which a partition without a leader delays the others."""
 RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
 FAILURES_SHOWN: Final = 3
-"""An election is over before so many attempts have failed."""
+"""The stream reports a gap after so many failed reads of a partition. An ordinary election ends sooner."""
 
 
 class Piece(NamedTuple):

@@ -1,7 +1,7 @@
 """Keep a browser's `EventSource` alive while the node cannot serve it.
 
 A browser connects again after a stream or its connection has ended, but gives up for good at any status other than 200
-(WHATWG HTML, "Server-sent events"). So a request that names `text/event-stream` gets a passing refusal as a stream that
+(WHATWG HTML, "Server-sent events"). So a request that names `text/event-stream` gets a temporary error as a stream that
 ends at once. Other clients get the status.
 """
 

@@ -38,7 +38,7 @@ BUSY_PAUSE_S: Final = 0.004
 LONGEST_PAUSE_S: Final = 0.015
 BUSY_SHARE: Final = 0.2
 BUSY_WINDOW_S: Final = 0.05
-"""A node has requests to answer if other work than searches took that share of this time."""
+"""The window over which the node measures whether work other than searches keeps it busy."""
 WORK_S: Final = 0.002
 """After so much work on single batches and records, a search pauses."""
 BUSY_WORK_S: Final = 0.00025
@@ -50,7 +50,7 @@ RECORD_BYTES_AT_ONCE: Final = 4096
 THREAD_BYTES_MIN: Final = 16 * 1024
 """From here on decompression takes longer than the way to a thread and back."""
 THREAD_RECORD_BYTES_MIN: Final = 64 * 1024
-"""A larger record may take milliseconds, so a thread looks at it, which the interpreter interrupts."""
+"""A larger record is searched in a thread: that may take milliseconds, and a thread lets the loop run meanwhile."""
 HEADER_WORK_BYTES: Final = 16
 """An empty header is as much work as so many bytes."""
 # base_offset batch_length last_offset_delta record_count
@@ -76,7 +76,7 @@ class SearchTurns:
 
     @contextmanager
     def counting(self) -> Iterator[None]:
-        """Count what a search does here, so that searches do not take each other for requests."""
+        """Count the block's CPU time as work of searches, so that searches alone do not make the node look busy."""
         began_s = thread_time()
         try:
             yield
@@ -119,7 +119,10 @@ class SearchTurns:
             await asyncio.sleep(min(BUSY_FACTOR * worked_s, LONGEST_PAUSE_S) if self._is_busy else WORK_PAUSE_S)
 
     def _pause_s(self) -> float:
-        """On a busy node all searches together read one slice a pause, so that no request waits for two."""
+        """Return the pause after a slice.
+
+        On a busy node searches take turns, so that no request waits for two slices.
+        """
         if not self._is_busy:
             return PAUSE_S
         now_s = asyncio.get_running_loop().time()

@@ -116,7 +116,7 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
 
 
 def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
-    """Return the first offsets, or a time. Where a browser has been goes before what the page asked for first."""
+    """Return the first offsets, or a time. The `Last-Event-ID` of a browser that reconnects overrides the query."""
     if query.offset is not None and query.timestamp is not None:
         raise bad_request("offset and timestamp are both given: leave one out")
     if last_id := request.headers.get(LAST_EVENT_ID):
@@ -146,7 +146,7 @@ class RecordStream:
         self._left = options.max_records
         self._searched_records = 0
         self._charged_bytes = 0
-        """What a search has read of its slice and not sent: its quota counts no record twice."""
+        """Bytes that a search has charged to the quota and not sent yet, so that sending them is not charged again."""
 
     async def run(self) -> None:
         """Send records until the stream ends, and then why."""

@@ -36,10 +36,10 @@ PIECE_BYTES: Final = 32 * 1024
 """A stream reads so much at a time: this bounds what a paused one holds, and how long it occupies the loop."""
 WAIT_MS: Final = 10_000
 REMOTE_WAIT_MS: Final = 3000
-"""Others may wait for the connection."""
+"""The length of a long poll at another node. It is limited because other partitions may wait for the connection."""
 FAILED_PAUSE_S: Final = 0.2
 SHORT_WAIT_MS: Final = 100
-"""While all connections are in use."""
+"""The length of that poll while all connections are in use."""
 
 
 class Tail(NamedTuple):

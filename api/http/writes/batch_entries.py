@@ -85,7 +85,7 @@ class BatchEntries:
         self.keys = DataColumn(count)
         self.values = DataColumn(count)
         self.quotes_min = 2 + 4 * count
-        """The quotes around the names and strings of the body. One that has no others repeats no field."""
+        """The number of quotes that the entries need in JSON. A body with no more than these repeats no field."""
         no_headers: Sequence[Header] = ()
         for index, entry in enumerate(entries):
             self.ids.append(entry.id)

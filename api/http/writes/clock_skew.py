@@ -13,7 +13,7 @@ from wire.record_batch import RecordBatch, iterate_batches, shift_timestamps
 SKEW_MAX_MS: Final = 60_000
 """Smaller differences between two clocks are normal."""
 UNDER_WAY_MS_MAX: Final = 120_000
-"""The node built the batch so long before it sent it, at most."""
+"""The longest time between building a batch and sending it. An older timestamp is taken for the client's own."""
 
 
 def correct_timestamps(buffer: bytearray, batches: Iterable[RecordBatch], *, sent_ms: int, now_ms: int) -> None:

@@ -181,7 +181,7 @@ def _is_due(request: web.Request, batches: list[RecordBatch]) -> bool:
 
 
 async def _batches_in(produce: Produce, body: bytearray) -> list[RecordBatch]:
-    """Return the batches; refuses more than one append takes quickly. Another node may build one for each record."""
+    """Return the body's batches, and refuse too many. A forwarded body may have a batch for each record."""
     limit = produce.context.settings.batch_records_max if is_forwarded(produce.request) else BATCHES_MAX
     batches = await collect(islice(iterate_batches(body), limit + 1))
     if len(batches) > limit:
@@ -234,4 +234,4 @@ _POSTS: Final[dict[str, Callable[[Produce, int | None], Awaitable[web.StreamResp
     NDJSON: _post_lines,
     RECORD_BATCH: _post_batches,
 }
-"""By media type. Bytes alone, which may have a key in the query, are apart."""
+"""The handlers by media type. `application/octet-stream` is handled apart, since it may have a key in the query."""
