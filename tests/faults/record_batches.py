@@ -63,13 +63,19 @@ class Batch(NamedTuple):
 
 
 def encode(
-    values: tuple[str, ...], *, timestamp_ms: int, producer: Producer = NO_PRODUCER, attributes: int = 0
+    values: tuple[str, ...],
+    *,
+    timestamp_ms: int,
+    producer: Producer = NO_PRODUCER,
+    attributes: int = 0,
+    key: bytes | None = None,
 ) -> bytes:
-    """Encode an uncompressed batch of records without keys."""
+    """Encode an uncompressed batch of records that all have the same key, or none."""
     records = bytearray()
+    key_field = varint(-1) if key is None else varint(len(key)) + key
     for index, value in enumerate(values):
         content = value.encode()
-        body = b"\0" + varint(0) + varint(index) + varint(-1) + varint(len(content)) + content + varint(0)
+        body = b"\0" + varint(0) + varint(index) + key_field + varint(len(content)) + content + varint(0)
         records += varint(len(body)) + body
     count = len(values)
     tail = struct.pack(">hiqqqhii", attributes, count - 1, timestamp_ms, timestamp_ms, *producer, count) + records

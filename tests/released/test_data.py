@@ -1,4 +1,7 @@
-"""A cluster that release 1 wrote opens whole: every record, setting, committed offset and idempotent producer."""
+"""A cluster that a release wrote opens whole: every record, setting, committed offset and idempotent producer.
+
+The second format also has transactions, a user, ACLs and a quota.
+"""
 
 import contextlib
 import json
@@ -7,37 +10,39 @@ import re
 import subprocess
 import sys
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
 from cli.local.ports import free_ports
+from tests.api.http.logins import basic
 from tests.faults import record_batches
+from tests.faults.client import Client
 from tests.faults.harness import Node
-from tests.faults.replica_logs import whole_batches
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
+FORMATS = (1, 2)
 NEXT_IN_ORDERS = record_batches.Producer(2001, 0, 117)
-"""Where the last producer of orders-0 stopped."""
+"""Where the last producer of orders-0 stopped, in both formats."""
 
 
 class Released:
     """The cluster, started from its files, and what was in it."""
 
-    def __init__(self, folder: Path) -> None:
-        with tarfile.open(Path(__file__).with_name("format-1.tar.xz")) as archive:
+    def __init__(self, folder: Path, number: int) -> None:
+        with tarfile.open(Path(__file__).with_name(f"format-{number}.tar.xz")) as archive:
             archive.extractall(folder, filter="data")
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
         self.data = folder / "kraft-data"
         segments = sorted(self.data.glob("node-1/data/state-0.*/*.log"))
-        self.state_batches = [batch for segment in segments for batch in whole_batches(segment.read_bytes())]
+        self.state_batches = [batch for segment in segments for batch in record_batches.parse(segment.read_bytes())]
         self._use_free_ports()
         self.kraft("up")
         (listener,) = re.findall(r"^listeners=\w+://(.*)$", self._files()[0].read_text(), flags=re.MULTILINE)
@@ -61,18 +66,32 @@ class Released:
         for file, text in texts.items():
             file.write_text(re.sub("|".join(old), lambda port: str(new[port[0]]), text), encoding="utf-8")
 
-    def kraft(self, *arguments: str) -> None:
+    def kraft(self, *arguments: str) -> str:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("KRAFT_", "KAFKA_"))}
         environment["KRAFT_DATA_DIR"] = str(self.data)
         ended = subprocess.run([*KRAFT, *arguments], capture_output=True, env=environment, text=True, check=False)
         assert 0 == ended.returncode, ended.stderr
+        return ended.stdout
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
-    cluster = Released(tmp_path_factory.mktemp("released"))
-    yield cluster
-    cluster.kraft("down")
+def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[int], Released]]:
+    """The cluster of a format, started when a test first asks for it."""
+    clusters: dict[int, Released] = {}
+
+    def start(number: int) -> Released:
+        if number not in clusters:
+            clusters[number] = Released(tmp_path_factory.mktemp("released"), number)
+        return clusters[number]
+
+    yield start
+    for cluster in clusters.values():
+        cluster.kraft("down")
+
+
+@pytest.fixture(params=FORMATS)
+def released(started: Callable[[int], Released], request: pytest.FixtureRequest) -> Released:
+    return started(request.param)
 
 
 def test_every_record_is_there(released):
@@ -130,20 +149,64 @@ def order(number: int) -> bytes:
 def test_the_retries_of_an_idempotent_producer_are_recognised_and_a_gap_is_refused(released):
     """The first of the five batches lies before the last snapshot of the producers."""
     for batch in released.state_batches[-5:]:
-        assert int.from_bytes(batch[:8]) == released.produce("state", bytes(8) + batch[8:])
+        values = ("again",) * (batch.last_offset - batch.base_offset + 1)  # compaction may have removed some
+        retry = record_batches.encode(values, timestamp_ms=0, producer=batch.producer, key=b"k")
+        assert batch.base_offset == released.produce("state", retry)
     with pytest.raises(StepError, match="OUT_OF_ORDER_SEQUENCE_NUMBER"):
         released.produce("orders", order(1))
 
 
+def assert_transactions_are_whole(released: Released) -> None:
+    """Readers of committed records get just these, and the group has the offset of the last commit."""
+    written = released.manifest["transactions"]
+    settings = {"group.id": written["group"], "enable.auto.commit": False, "enable.partition.eof": True}
+    with contextlib.closing(Consumer(released.client | settings)) as consumer:
+        (committed,) = consumer.committed([TopicPartition("orders", 0)], timeout=30)
+        consumer.assign([TopicPartition(written["topic"], partition, 0) for partition in (0, 1)])
+        values, ends = [], 0
+        while ends < 2:
+            message = consumer.poll(30)
+            assert message is not None
+            if message.error() is None:
+                values.append(message.value().decode())
+            else:
+                assert KafkaError._PARTITION_EOF == message.error().code()
+                ends += 1
+    assert written["read_committed"] == sorted(values)
+    assert written["offset_of_orders_0"] == committed.offset
+
+
+def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started):
+    assert_transactions_are_whole(started(2))
+
+
+def test_users_acls_and_quotas_are_there(started):
+    released = started(2)
+    for command, entries in released.manifest["lists"].items():
+        listed = json.loads(released.kraft(command, "list", "--format", "json"))
+        assert len(entries) == len(listed)
+        assert all(any(entry.items() <= one.items() for one in listed) for entry in entries), listed
+
+
+def test_a_user_logs_in_with_the_stored_password_only(started):
+    released = started(2)
+    ((user, password),) = released.manifest["password"].items()
+    port = json.loads((released.data / "cluster.json").read_text(encoding="utf-8"))["nodes"][0]["http_port"]
+    for given, status in ((password, 200), ("another", 401)):
+        with Client("127.0.0.1", port, timeout_s=30, headers=basic(user, given)) as client:
+            assert status == client.get("/v3/clusters").status
+
+
 @pytest.mark.long
-@pytest.mark.timeout(300)
-def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path):
-    released = Released(tmp_path)
+@pytest.mark.ci
+@pytest.mark.parametrize("number", FORMATS)
+def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path, number: int):
+    released = Released(tmp_path, number)
     try:
         end = released.manifest["partitions"]["orders-0"]["end"]
         assert end == released.produce("orders", order(0))
         released.kraft("--yes", "cluster", "upgrade")
-        producer = Producer(released.client | {"transactional.id": "new", "log_level": 0})
+        producer = Producer(released.client | {"transactional.id": "till", "log_level": 0})
         producer.init_transactions(60)
         for value, finish in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
             producer.begin_transaction()
@@ -158,5 +221,7 @@ def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tm
             consumer.assign([TopicPartition("orders", 0, 0)])
             values = [message.value() for message in read(consumer, until=last + 1)]
         assert [b"order 0", b"committed", b"order 1"] == values[end:]
+        if "transactions" in released.manifest:
+            assert_transactions_are_whole(released)
     finally:
         released.kraft("down")

@@ -1,15 +1,28 @@
-"""Whatever release 1 offered is still there: commands and options, routes, Kafka APIs and settings."""
+"""Whatever a release offered is still there: commands, options, routes, Kafka APIs, settings, metrics and fixtures."""
 
+import inspect
 import json
+import operator
 import re
 from pathlib import Path
 
 import click
+import pytest
+from kraft_bundle import pytest_plugin, testing
 
+from api.http.settings import HttpSettings
 from broker.configuration.config_keys import KEYS
 from metadata.topic_configs import TOPIC_CONFIGS
+from tests.api.kafka.raw_client import RawClient
+from tests.clusters import RealCluster
+from wire.messages import ApiKey
+from wire.messages.metadata import MetadataRequest
 
-RELEASED = json.loads(Path(__file__).with_name("surface-1.json").read_text(encoding="utf-8"))
+SURFACES = {
+    number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
+    for number in (1, 2)
+}
+EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))
 
 
 def options(command: click.Command, context: click.Context, path: str = "") -> dict[str, set[str]]:
@@ -27,28 +40,51 @@ def options(command: click.Command, context: click.Context, path: str = "") -> d
     return found
 
 
-def test_every_command_has_its_options():
+@EACH_RELEASE
+def test_every_command_has_its_options(surface):
     from cli.main import root  # noqa: PLC0415 - the click tree is only wanted here
 
     today = options(root, click.Context(root, info_name="kraft", **root.context_settings))
-    missing = {name: set(wanted) - today.get(name, set()) for name, wanted in RELEASED["commands"].items()}
+    missing = {name: set(wanted) - today.get(name, set()) for name, wanted in surface["commands"].items()}
     assert {} == {name: lacking for name, lacking in missing.items() if lacking}
 
 
-def test_every_route_is_served():
+@EACH_RELEASE
+def test_every_route_is_served(surface):
     from api.http.routes import routes  # noqa: PLC0415 - aiohttp takes a good part of a second
 
     served = {(route.method, route.path) for route in routes()}
-    assert set() == {tuple(route) for route in RELEASED["routes"]} - served
+    assert set() == {tuple(route) for route in surface["routes"]} - served
 
 
-def test_every_kafka_api_is_served_in_its_versions():
+@EACH_RELEASE
+def test_every_kafka_api_is_served_in_its_versions(surface):
     from api.kafka.registry import VERSIONS  # noqa: PLC0415 - as above
 
     today = {str(key.value): set(versions) for key, versions in VERSIONS.items()}
-    released = {key: set(range(first, last + 1)) for key, (first, last) in RELEASED["kafka"].items()}
+    released = {key: set(range(first, last + 1)) for key, (first, last) in surface["kafka"].items()}
     assert {} == {key: versions for key, versions in released.items() if not versions <= today.get(key, set())}
 
 
-def test_every_setting_is_known():
-    assert set() == set(RELEASED["settings"]) - {*KEYS, *TOPIC_CONFIGS}
+@EACH_RELEASE
+def test_every_setting_is_known(surface):
+    assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS}
+
+
+async def test_every_metric_is_served(tmp_path):
+    async with RealCluster(tmp_path, http=HttpSettings()) as cluster:
+        client = await RawClient.connect(cluster.nodes[0].listener.port)
+        await client.ask(ApiKey.METADATA, MetadataRequest())
+        client.close()
+        async with cluster.client.get(cluster.url("/metrics")) as answer:
+            served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
+    assert set() == set(SURFACES[2]["metrics"]) - served
+
+
+@pytest.mark.parametrize(("name", "parameters"), SURFACES[2]["testing"].items(), ids=list(SURFACES[2]["testing"]))
+def test_every_fixture_and_function_for_tests_takes_its_arguments(name, parameters):
+    if name.startswith("fixture "):
+        assert "pytest_fixture" in repr(getattr(pytest_plugin, name.removeprefix("fixture ")))
+    else:
+        today = list(inspect.signature(operator.attrgetter(name)(testing)).parameters)
+        assert parameters == [one for one in today if one in parameters]
