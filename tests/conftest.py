@@ -23,6 +23,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+LONG_TIMEOUT_S = 900
 SLOW_FOLDERS = ("simulation", "browser", "packaging", "machines", "testing", "faults")
 
 
@@ -36,6 +37,12 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give a long test that names no limit more time than a fast one has."""
+    if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+        item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
 def pytest_collection_modifyitems(items: list[Any]) -> None:
