@@ -75,6 +75,8 @@ def no_garbage_collection():
     """It would walk the syntax trees of all files again and again, for half of the time."""
     gc.disable()
     yield
+    nodes_of.cache_clear()
+    tree_of.cache_clear()
     gc.enable()
 
 
@@ -101,6 +103,19 @@ def text_of(path: Path) -> str:
 @functools.cache
 def tree_of(path: Path) -> ast.Module:
     return ast.parse(text_of(path), filename=str(path))
+
+
+@functools.cache
+def nodes_of(path: Path) -> list[ast.AST]:
+    """In no certain order, and without those that only say whether a name is read or written."""
+    nodes: list[ast.AST] = [tree_of(path)]
+    for node in nodes:
+        for value in vars(node).values():
+            if isinstance(value, list):
+                nodes += [one for one in value if isinstance(one, ast.AST)]
+            elif isinstance(value, ast.AST) and not isinstance(value, ast.expr_context):
+                nodes += [value]
+    return nodes
 
 
 def is_script(path: Path) -> bool:
@@ -153,7 +168,7 @@ def test_a_folder_of_the_product_can_be_seen_at_once():
 def test_a_function_fits_on_a_screen():
     def too_long() -> Iterator[str]:
         for path in python_files():
-            for node in ast.walk(tree_of(path)):
+            for node in nodes_of(path):
                 if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                     lines = (node.end_lineno or node.lineno) - node.lineno + 1
                     if lines > FUNCTION_LINES_MAX:
@@ -183,21 +198,23 @@ def test_a_file_is_named_by_its_concept():
     none_of(nameless())
 
 
-def identifiers(tree: ast.Module) -> Iterator[tuple[int, str]]:
-    for node in ast.walk(tree):
-        for attribute in ("id", "arg", "attr", "name"):
-            name = getattr(node, attribute, None)
-            if isinstance(name, str):
-                yield getattr(node, "lineno", 0), name
+def identifiers(path: Path) -> Iterator[tuple[int, str]]:
+    for node in nodes_of(path):
+        fields = vars(node)
+        if isinstance(name := fields.get("id") or fields.get("attr") or fields.get("arg") or fields.get("name"), str):
+            yield fields.get("lineno", 0), name
+
+
+@functools.cache
+def abbreviations_in(name: str) -> set[str]:
+    return set() if name in FIELDS_OF_A_PROTOCOL else set(name.lower().split("_")) & KAFKA_WORDS.keys()
 
 
 def test_kafkas_words_are_written_whole():
     def abbreviated() -> Iterator[str]:
         for path in python_files():
-            for line, name in identifiers(tree_of(path)):
-                if name in FIELDS_OF_A_PROTOCOL:
-                    continue
-                for word in set(name.lower().split("_")) & KAFKA_WORDS.keys():
+            for line, name in identifiers(path):
+                for word in abbreviations_in(name):
                     yield f"{path}:{line}: {name}: write {KAFKA_WORDS[word]}, not {word}"
 
     none_of(abbreviated())
@@ -272,7 +289,7 @@ def test_a_silenced_check_says_why():
 def test_a_skipped_test_says_why():
     def unexplained() -> Iterator[str]:
         for path in python_files(only="tests"):
-            for node in ast.walk(tree_of(path)):
+            for node in nodes_of(path):
                 if isinstance(node, ast.Attribute) and node.attr in {"skip", "skipif", "xfail"}:
                     line = text_of(path).splitlines()[node.lineno - 1 : node.lineno + 4]
                     if "mark" in ast.unparse(node) and "reason=" not in "".join(line):
@@ -290,7 +307,7 @@ def test_pure_packages_take_time_and_chance_as_arguments():
     def impure() -> Iterator[str]:
         for path in python_files():
             if path.parts[0] in PURE_PACKAGES:
-                for node in ast.walk(tree_of(path)):
+                for node in nodes_of(path):
                     if isinstance(node, ast.Call) and (name := called_name(node)) in IMPURE_CALLS:
                         yield f"{path}:{node.lineno}: calls {name}(): take the value as an argument instead"
 
@@ -301,9 +318,13 @@ def test_tests_wait_for_conditions_not_for_guesses():
     def guesses() -> Iterator[str]:
         for path in python_files(only="tests"):
             lines = text_of(path).splitlines()
-            for node in ast.walk(tree_of(path)):
-                sleeps = isinstance(node, ast.Call) and ast.unparse(node.func) in {"time.sleep", "sleep"}
-                if sleeps and not re.search(r"# sleeps: \w+", lines[node.lineno - 1]):
+            for node in nodes_of(path):
+                sleeps = isinstance(node, ast.Call) and called_name(node) == "sleep"
+                if (
+                    sleeps
+                    and ast.unparse(node.func) in {"time.sleep", "sleep"}
+                    and not re.search(r"# sleeps: \w+", lines[node.lineno - 1])
+                ):
                     yield (
                         f"{path}:{node.lineno}: sleeps: wait for the condition itself; the pause inside a loop "
                         "that polls one carries `# sleeps: why there is nothing to wait on`"
@@ -340,7 +361,7 @@ def test_no_file_imports_from_a_file_of_tests():
 
     def borrowed() -> Iterator[str]:
         for path in python_files(only="tests"):
-            for node in ast.walk(tree_of(path)):
+            for node in nodes_of(path):
                 for name in imported(node):
                     if name.startswith("tests.") and ".test_" in name:
                         yield f"{path}:{node.lineno}: imports {name}: move it to a file whose name says what it holds"
