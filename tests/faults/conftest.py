@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.harness import Cluster
-from tests.faults.upgrades import LAST_RELEASE, SNAPSHOT_ENTRIES, unpack
+from tests.faults.upgrades import METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
 
 Form = Callable[..., Cluster]
 CLUSTERS = pytest.StashKey[list[Cluster]]()
@@ -29,16 +29,16 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
         cluster.close()
 
 
-@pytest.fixture(scope="module")
-def last_release(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The value of PYTHONPATH that runs it; it takes snapshots as often as the nodes of this release."""
-    folder = tmp_path_factory.mktemp("last-release")
-    path = unpack(LAST_RELEASE, folder)
+@pytest.fixture(params=METADATA_VERSIONS)
+def older(tmp_path: Path, request: pytest.FixtureRequest) -> Release:
+    """Each released commit in turn; its nodes take snapshots often."""
+    folder = tmp_path / "older"
+    path = unpack(request.param, folder)
     config = folder / "kraft/quorum_config.py"
     text = config.read_text()
     assert "snapshot_entries: int = 5_000" in text
     config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
-    return path
+    return Release(path, METADATA_VERSIONS[request.param])
 
 
 @pytest.hookimpl(wrapper=True)

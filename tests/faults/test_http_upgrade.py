@@ -1,4 +1,4 @@
-"""Nodes of this release and of the last one forward HTTP requests to each other, in every direction."""
+"""Nodes of this release and of an older one forward HTTP requests to each other, in every direction."""
 
 import json
 
@@ -7,6 +7,7 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness import Cluster, Node
 from tests.faults.rolling_restarts import ask
+from tests.faults.upgrades import Release
 from tests.waiting import wait_until
 
 TOPIC = "t"
@@ -38,13 +39,13 @@ def use_every_node(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
-def test_nodes_of_both_releases_forward_requests(form: Form, last_release: str, monkeypatch: pytest.MonkeyPatch):
-    with monkeypatch.context() as of_last_release:
-        of_last_release.setenv("PYTHONPATH", last_release)
-        cluster = form(3, "authorizer.class.name=ignored")
+@pytest.mark.ci
+def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, monkeypatch: pytest.MonkeyPatch):
+    with monkeypatch.context() as of_older:
+        of_older.setenv("PYTHONPATH", older.path)
+        cluster = form(3, *(["authorizer.class.name=ignored"] if older.metadata_version == 1 else []))
     for node in cluster.nodes.values():
-        node.environment = {"PYTHONPATH": last_release}
+        node.environment = {"PYTHONPATH": older.path}
     replicas = [{"partition_id": n, "broker_ids": [n + 1, (n + 1) % 3 + 1]} for n in range(PARTITIONS)]
     ask(cluster[1], "POST", "/topics", {"topic_name": TOPIC, "replicas_assignments": replicas}, status=(201,))
     use_every_node(cluster)

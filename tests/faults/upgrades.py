@@ -6,6 +6,7 @@ import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from io import BytesIO
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -15,13 +16,22 @@ from tests.faults.rolling_restarts import RollingRestarts, ask
 from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
 from tests.waiting import wait_until
 
-LAST_RELEASE = "12978a2"
+RELEASE_OF_VERSION_1 = "12978a2"
 RELEASE_OF_VERSION_3 = "36f1a8e"
+METADATA_VERSIONS = {RELEASE_OF_VERSION_1: 1, RELEASE_OF_VERSION_3: 3}
+"""That of a cluster which the release has formed."""
 PROJECT = Path(__file__).resolve().parents[2]
 SNAPSHOT_ENTRIES = 100
 ENTRIES_KEPT = 1000
 """The journal keeps so many entries below a snapshot."""
 RESTARTS_MAX = 10
+
+
+class Release(NamedTuple):
+    """`path` is the value of PYTHONPATH that runs it."""
+
+    path: str
+    metadata_version: int
 
 
 def unpack(commit: str, folder: Path) -> str:

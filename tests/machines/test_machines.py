@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.upgrades import LAST_RELEASE, unpack
+from tests.faults.upgrades import RELEASE_OF_VERSION_1, unpack
 from tests.machines.namespaces import OWN, why_not
 from tests.packaging.wheels import build_wheel
 
@@ -110,7 +110,7 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
-    unpack(LAST_RELEASE, tmp_path / "sources")
+    unpack(RELEASE_OF_VERSION_1, tmp_path / "sources")
     old, new = build_wheel(tmp_path / "sources", tmp_path / "last-release"), build_wheel(PROJECT, tmp_path / "new")
     printed = follow(
         f"cp -r {old.parent} . && cp {new} .",

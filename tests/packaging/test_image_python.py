@@ -40,6 +40,7 @@ def find_python(version: str, folder: Path) -> str | None:
 
 
 @pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.timeout(1200)
 def test_tls_works_on_the_python_of_the_image(tmp_path):
     version = re.search(r"PYTHON=python:(3\.\d+)", (PROJECT / "scripts/container/Dockerfile").read_text())[1]

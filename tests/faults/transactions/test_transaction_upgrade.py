@@ -17,7 +17,7 @@ from tests.faults.transactions.judgement import wait_until_healed
 from tests.faults.transactions.loaded_cluster import under_load
 from tests.faults.transactions.stored_logs import read_logs
 from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS, TransactionWorkload
-from tests.faults.upgrades import LAST_RELEASE, Upgrade, unpack
+from tests.faults.upgrades import RELEASE_OF_VERSION_1, Upgrade, unpack
 
 ADVICE = "run `kraft cluster upgrade`"
 
@@ -36,7 +36,7 @@ def assert_refused(cluster: Cluster, node: Node, transactions: TransactionWorklo
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("commit", "metadata_version"), [(LAST_RELEASE, 1), ("363cbc6a", 2)])
+@pytest.mark.parametrize(("commit", "metadata_version"), [(RELEASE_OF_VERSION_1, 1), ("363cbc6a", 2)])
 def test_transactions_begin_with_the_upgrade_and_outlast_restarts(
     form: Form, chance: random.Random, tmp_path: Path, commit: str, metadata_version: int
 ):
