@@ -5,6 +5,7 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Generator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,7 +25,23 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 
 LONG_TIMEOUT_S = 900
-SLOW_FOLDERS = ("simulation", "browser", "packaging", "machines", "testing", "faults")
+SLOW_FOLDERS = ("simulation", "packaging", "machines", "faults")
+SHARING_FOLDERS = ("browser", "released", "testing")
+"""Their tests share real processes, which only one worker should start."""
+
+
+class Folder(pytest.Package):
+    """A fixture of the scope "package" in a folder's conftest.py ends with the folder's tests.
+
+    Without this it ends with the session, and its idle processes take CPU time from all later tests.
+    """
+
+    def setup(self) -> None:
+        """There is no __init__.py to import."""
+
+
+def pytest_collect_directory(path: Path, parent: pytest.Collector) -> Folder | None:
+    return Folder.from_parent(parent, path=path) if path.parent == Path(__file__).parent else None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -34,8 +51,8 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
-        gc.collect()
         gc.freeze()
+        gc.set_threshold(20_000)
         gc.enable()
 
 
@@ -45,24 +62,43 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
+@pytest.hookimpl(trylast=True)  # after -m and -k have chosen
 def pytest_collection_modifyitems(items: list[Any]) -> None:
     """Let each worker begin with slow files, so that none runs one alone at the end.
 
     xdist gives each worker an equal part of the list, and moves tests from full workers to idle ones later.
     """
     workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    files = defaultdict(list)
+    together, others = defaultdict(list), []
     for item in items:
-        files[item.path].append(item)
-    slow = [path for path in files if path.relative_to(items[0].config.rootpath).parts[1] in SLOW_FOLDERS]
-    others = [item for path, some in files.items() if path not in slow for item in some]
+        file = item.nodeid.partition("::")[0]
+        folder = file.removeprefix("tests/").partition("/")[0]
+        if folder in SHARING_FOLDERS + SLOW_FOLDERS:
+            together[folder if folder in SHARING_FOLDERS else file].append(item)
+        else:
+            others.append(item)
+    slow = list(together.values())
     size, ordered = -(-len(items) // workers), []
     for worker in range(workers):
-        part = [item for path in slow[worker::workers] for item in files[path]]
+        part = [item for some in slow[worker::workers] for item in some]
         space = max(size - len(part), 0)
         ordered += part + others[:space]
         others = others[space:]
     items[:] = ordered + others
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
+    """Drop frames without a line number from a traceback, since pytest would end the whole run at one.
+
+    The signal of a timeout can interrupt Python 3.11 at an instruction that belongs to no line.
+    """
+    entry = call.excinfo and call.excinfo.tb
+    while entry is not None and entry.tb_next is not None:
+        if entry.tb_next.tb_lineno is None:
+            entry.tb_next = entry.tb_next.tb_next
+        else:
+            entry = entry.tb_next
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

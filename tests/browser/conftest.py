@@ -16,7 +16,7 @@ WAIT_MS = 20_000
 expect.set_options(timeout=WAIT_MS)
 
 
-@pytest_asyncio.fixture(scope="session", loop_scope="session")
+@pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def browser():
     if CHROMIUM is None:
         assert "CI" not in os.environ, "continuous integration has a browser: .ci/run installs it"
@@ -27,7 +27,7 @@ async def browser():
         await opened.close()
 
 
-@pytest_asyncio.fixture(scope="session", loop_scope="session")
+@pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def window(browser):
     """Its tabs have the console's files from each other, as a user's have."""
     opened = await browser.new_context(viewport={"width": 1280, "height": 800})
@@ -58,7 +58,7 @@ async def tab(open_tab):
     return await open_tab()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster(tmp_path_factory):
     """Three nodes for all tests: a test that kills one starts it again."""
     settings = ["offsets.topic.num.partitions=1", "broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"]

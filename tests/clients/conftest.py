@@ -29,7 +29,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "feature(key): a row of docs/kafka-compatibility.md; {names} are parameters")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three nodes; a test that kills one has it back before the next test."""
     found = Cluster(tmp_path_factory.mktemp("clients") / "cluster", 3, SETTINGS)
@@ -82,7 +82,7 @@ class Clients:
         return client
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def all_clients(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
     found = Clients(cluster, tmp_path_factory.mktemp("drivers"))
     yield found
@@ -164,7 +164,7 @@ def whole_again(cluster: Cluster, topics: Topics) -> Iterator[None]:
         cluster.wait_well(topic["topic_name"], topic["partitions_count"], Deadline(60))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def observer(cluster: Cluster) -> Observer:
     return Observer(cluster.kafka_servers)
 

@@ -11,7 +11,7 @@ from tests.clients.records import contents, odd
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def written(all_clients):
     """Client -> (topic, what it wrote): with as many codecs and as odd records as it can; made when first asked for."""
     return {}
