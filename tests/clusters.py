@@ -35,6 +35,8 @@ from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.waiting import until
 
 LOOPBACK = "127.0.0.1"
+NO_RETENTION = f"log.retention.check.interval.ms={2**62}"
+"""Tests write records of 1970, which a node would delete a second after its start."""
 
 
 class Directories:
@@ -56,7 +58,7 @@ class Directories:
         """One that has not started."""
         directory = self[node_id]
         own = [f"node.id={node_id}", f"node.directory={directory}", f"controller.quorum.voters={self.voters}"]
-        config, _ = load_config(None, {}, [*own, *settings])
+        config, _ = load_config(None, {}, [*own, NO_RETENTION, *settings])
         identity = read_meta_properties(directory)
         assert isinstance(identity, MetaProperties)
         return Node(config, identity, read_formation(directory))
