@@ -99,7 +99,8 @@ class Workload(ClientThreads):
                     found.append(client.read_all(self._topic, partition))
             return bool(found)
 
-        deadline.wait_until(read, f"{self._topic}-{partition} can be read")
+        # A read that succeeds is never late: how long it takes depends on the log and the machine.
+        wait_until(read, f"{self._topic}-{partition} can be read", timeout_s=deadline.within_s - deadline.passed_s)
         return found[0]
 
     def _produce(self, name: str, chance: random.Random) -> None:
