@@ -34,15 +34,26 @@ def install(environment: Path, *what: str | Path) -> None:
     pip("--python", python, "install", *options, *what, cwd=environment)
 
 
-@pytest.fixture
-def checkout(tmp_path: Path) -> Path:
-    copy = tmp_path / "checkout"
+def copy_checkout(copy: Path) -> Path:
     copy.mkdir()
     for name in sorted(PACKAGES | {"scripts"}):
         shutil.copytree(PROJECT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
         shutil.copy(PROJECT / name, copy / name)
     return copy
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    return copy_checkout(tmp_path / "checkout")
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
+    """A copy of the checkout, and its wheel."""
+    folder = tmp_path_factory.mktemp("built")
+    checkout = copy_checkout(folder / "checkout")
+    return checkout, build_wheel(checkout, folder / "dist")
 
 
 def fetch(url: str) -> str:
@@ -64,8 +75,8 @@ def project_with_the_same_package_names(folder: Path) -> Path:
     return folder
 
 
-def test_the_wheel_brings_one_top_level_name_and_all_files_also_from_the_source_archive(checkout, tmp_path):
-    wheel = build_wheel(checkout, tmp_path / "dist")
+def test_the_wheel_brings_one_top_level_name_and_all_files_also_from_the_source_archive(built, tmp_path):
+    checkout, wheel = built
     with zipfile.ZipFile(wheel) as archive:
         top_level = {name.split("/")[0] for name in archive.namelist()}
     assert {"kraft_bundle", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"} == top_level
@@ -78,9 +89,9 @@ def test_the_wheel_brings_one_top_level_name_and_all_files_also_from_the_source_
     assert contents(wheel) == contents(build_wheel(archive, tmp_path / "from_archive"))
 
 
-def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(checkout, tmp_path):
+def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
-    install(environment, build_wheel(checkout, tmp_path / "dist"))
+    install(environment, "--no-compile", built[1])
     application = project_with_the_same_package_names(tmp_path / "application")
     site_packages = next(environment.glob("lib/python3*/site-packages"))
     for package in PACKAGES:  # installed, on PYTHONPATH, and in the working directory
