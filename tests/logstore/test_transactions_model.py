@@ -281,6 +281,7 @@ MUTANTS = {
 
 
 @pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_model_finds_the_mutant(name, monkeypatch):
     monkeypatch.setattr(*MUTANTS[name])

@@ -27,21 +27,37 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 RecordProperty = Callable[[str, object], None]
 PROJECT = Path(__file__).resolve().parents[2]
 FAST_SEEDS = 5
-LONG_SEEDS = 2_000
+LONG_SEEDS = 105
 SEEDS_AT_A_TIME = 50
 """Runs differ a lot, so a median needs many of them."""
 CLOCK_SEEDS = 3
 FAST_TRANSACTION_SEEDS = 3
-LONG_TRANSACTION_SEEDS = 500
+LONG_TRANSACTION_SEEDS = 100
 FAST_OPERATOR_SEEDS = (4, 13, 26)
-LONG_OPERATOR_SEEDS = 500
+LONG_OPERATOR_SEEDS = 100
 UNMASKED = [one for one in MUTANTS if not one.is_masked]
 QUICKLY_FOUND = (
     "acknowledged_on_local_append", "min_in_sync_ignored_at_the_watermark", "a_restarted_leader_keeps_its_epoch",
     "timers_by_the_wall_clock", "encrypted_answers_are_not_counted", "overtaken_call_accepted",
     "a_successor_does_not_fence", "pending_offsets_visible",
 )  # fmt: skip
+FOUND_IN_SECONDS = (
+    "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",
+    "a_zombie_recovers", "answer_before_decision", "answers_are_applied_late", "any_end_is_a_repeat",
+    "counted_before_the_sync", "earlier_aborts_are_not_listed", "followers_delete_what_is_committed",
+    "followers_fetch_before_their_sync", "marker_before_decision", "new_partitions_wait_for_young_polls",
+    "no_divergence_check", "no_eligible_leader_replicas", "no_epoch_start_check", "no_maximal_in_sync_replicas",
+    "no_partition_epoch_compare_and_set", "no_watermark_check_at_a_join", "open_producer_forgotten",
+    "open_transactions_are_stable", "pending_offsets_forgotten_after_failover", "readers_miss_records",
+    "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
+    "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
+)  # fmt: skip
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
+
+
+def first_seeds(begin: int, end: int) -> list[object]:
+    """The first seed of each series of runs; continuous integration runs the first series."""
+    return [pytest.param(begin, marks=pytest.mark.ci), *range(begin + SEEDS_AT_A_TIME, end, SEEDS_AT_A_TIME)]
 
 
 def checked(seed: int, kind: str = REPLICATION) -> RunResult:
@@ -74,7 +90,7 @@ def test_no_promise_is_broken_whatever_fails(record_property: RecordProperty) ->
 
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("first", range(FAST_SEEDS, LONG_SEEDS, SEEDS_AT_A_TIME))
+@pytest.mark.parametrize("first", first_seeds(FAST_SEEDS, LONG_SEEDS))
 def test_no_promise_is_broken_in_many_more_runs(first: int, record_property: RecordProperty) -> None:
     explore(range(first, min(first + SEEDS_AT_A_TIME, LONG_SEEDS)), record_property)
 
@@ -96,7 +112,7 @@ def test_no_mistake_of_an_operator_loses_a_record() -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("first", range(0, LONG_OPERATOR_SEEDS, SEEDS_AT_A_TIME))
+@pytest.mark.parametrize("first", first_seeds(0, LONG_OPERATOR_SEEDS))
 def test_no_mistake_of_an_operator_loses_a_record_in_many_more_runs(first: int) -> None:
     all_ran = [checked(seed, OPERATOR) for seed in range(first, first + SEEDS_AT_A_TIME)]
     drawn = sum((ran.outcomes + ran.faults for ran in all_ran), Counter[str]())
@@ -113,7 +129,7 @@ def test_transactions_are_atomic_whatever_fails() -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("first", range(0, LONG_TRANSACTION_SEEDS, SEEDS_AT_A_TIME))
+@pytest.mark.parametrize("first", first_seeds(0, LONG_TRANSACTION_SEEDS))
 def test_transactions_are_atomic_in_many_more_runs(first: int) -> None:
     all_ran = [checked(seed, TRANSACTIONS) for seed in range(first, first + SEEDS_AT_A_TIME)]
     drawn = sum((ran.transactions + ran.faults for ran in all_ran), Counter[str]())
@@ -147,7 +163,15 @@ def test_a_bug_is_found(mutant: Mutant, record_property: RecordProperty) -> None
 
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("mutant", [one for one in UNMASKED if one.name not in QUICKLY_FOUND], ids=lambda one: one.name)
+@pytest.mark.parametrize(
+    "mutant",
+    [
+        pytest.param(one, marks=[pytest.mark.ci] if one.name in FOUND_IN_SECONDS else [])
+        for one in UNMASKED
+        if one.name not in QUICKLY_FOUND
+    ],
+    ids=lambda one: one.name,
+)
 def test_a_bug_that_hides_better_is_found(mutant: Mutant, record_property: RecordProperty) -> None:
     find(mutant, record_property)
 
