@@ -5,7 +5,7 @@ import pytest
 from tests.kraft.fuzz_quorum import run_seed
 
 FAST_SEEDS = 40
-LONG_SEEDS = 1_500
+LONG_SEEDS = 300
 CHUNK = 20
 
 

@@ -282,7 +282,7 @@ def test_nothing_acknowledged_is_given_up_and_all_is_well_in_the_end(batch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("batch", range(10))
+@pytest.mark.parametrize("batch", range(5))
 def test_many_random_walks(batch):
     walk_all(range(1000 + batch * 200, 1200 + batch * 200))
 

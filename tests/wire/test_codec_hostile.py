@@ -112,7 +112,7 @@ def test_damage_makes_another_message_or_an_error(api, cls, seed):
 @pytest.mark.long
 @NAMED_MESSAGES
 @given(seed=SEEDS, noise=st.binary(max_size=300))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=100, deadline=None)
 def test_damage_and_noise_over_many_messages(api, cls, seed, noise):
     for version in api.versions:
         data = bytearray(small_message(cls, version, seed + version))

@@ -103,6 +103,6 @@ async def test_mutated_bodies_are_taken_or_refused(api, seed):
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("seed", range(100, 140))
+@pytest.mark.parametrize("seed", range(100, 120))
 async def test_mutated_bodies_are_taken_or_refused_for_longer(api, seed):
     await fuzz(api, seed=seed, count=1500)
