@@ -24,26 +24,25 @@ def is_refused(answer, *, names="http.allowed.hosts"):
     return answer.status == 403 and answer.body["error_code"] == 403 and names in answer.body["message"]
 
 
-every_route = pytest.mark.parametrize("route", routes(), ids=name_of)
-every_closed_route = pytest.mark.parametrize("route", [route for route in routes() if not route.is_open], ids=name_of)
-every_write = pytest.mark.parametrize("route", [route for route in routes() if route.is_write], ids=name_of)
+CLOSED_ROUTES = [route for route in routes() if not route.is_open]
+WRITES = [route for route in routes() if route.is_write]
 
 
-@every_write
-async def test_a_foreign_page_changes_nothing(api, route):
+async def test_a_foreign_page_changes_nothing(api):
     """Each header alone is enough: old browsers send no `Sec-Fetch-Site`, and a GET has no `Origin`."""
-    method, path = route.method, path_of(route)
-    for name, value in FOREIGN.items():
-        assert is_refused(await api(method, path, headers={name: value})), name
-    if method == "GET":
-        assert 403 == (await api("HEAD", path, headers=FOREIGN)).status
+    for route in WRITES:
+        method, path = route.method, path_of(route)
+        for name, value in FOREIGN.items():
+            assert is_refused(await api(method, path, headers={name: value})), (name_of(route), name)
+        if method == "GET":
+            assert 403 == (await api("HEAD", path, headers=FOREIGN)).status, name_of(route)
 
 
-@every_closed_route
-async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api, route):
+async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api):
     """To the browser it is the node's own page: the origin is the same, and only `Host` shows the name."""
-    headers = {"Host": "evil.example:8082", "Origin": "http://evil.example:8082", "Sec-Fetch-Site": "same-origin"}
-    assert is_refused(await api(route.method, path_of(route), headers=headers))
+    for route in CLOSED_ROUTES:
+        headers = {"Host": "evil.example:8082", "Origin": "http://evil.example:8082", "Sec-Fetch-Site": "same-origin"}
+        assert is_refused(await api(route.method, path_of(route), headers=headers)), name_of(route)
 
 
 async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
@@ -56,10 +55,10 @@ async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
         assert (302 if path == "/docs" else 200) == answer.status
 
 
-@every_route
-async def test_clients_without_a_browser_are_let_in(api, route):
-    answer = await api(route.method, path_of(route), params={"timeout": "1"})
-    assert 403 != answer.status, answer
+async def test_clients_without_a_browser_are_let_in(api):
+    for route in routes():
+        answer = await api(route.method, path_of(route), params={"timeout": "1"})
+        assert 403 != answer.status, (name_of(route), answer)
 
 
 def test_only_reading_methods_count_as_reads():

@@ -62,40 +62,40 @@ ANY_VALUE = {"bad base64", "an unknown type", "no type", "a wrong type"}
 
 
 @pytest.mark.parametrize("name", BAD_JSON)
-@pytest.mark.parametrize("path", [RECORDS, BATCH, CONSUME, TOPICS, "/topics/t", f"{TOPICS}/t/configs:alter"])
-async def test_a_refusal_of_bad_json_names_the_mistake(api, name, path):
+async def test_a_refusal_of_bad_json_names_the_mistake(api, name):
     await api.topic()
-    body = BAD_JSON[name]
-    if path == CONSUME and not body:
-        return  # no body asks to consume from the end
-    answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
-    assert 400 == answer.status, answer
-    assert 40002 == answer.body["error_code"]
-    assert 10 < len(answer.body["message"]) < 500
-    assert not api.cluster.logs
+    for path in (RECORDS, BATCH, CONSUME, TOPICS, "/topics/t", f"{TOPICS}/t/configs:alter"):
+        body = BAD_JSON[name]
+        if path == CONSUME and not body:
+            continue  # no body asks to consume from the end
+        answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
+        assert 400 == answer.status, (path, answer)
+        assert 40002 == answer.body["error_code"], path
+        assert 10 < len(answer.body["message"]) < 500, path
+        assert not api.cluster.logs
 
 
-@pytest.mark.parametrize("name", BAD_JSON)
 @pytest.mark.parametrize("shape", [b'{"entries":[{"id":"a"},%b]}', b'{"records":[{},%b]}', b"%b%b"])
-async def test_a_bad_record_among_good_ones_writes_nothing(api, name, shape):
+async def test_a_bad_record_among_good_ones_writes_nothing(api, shape):
     await api.topic()
-    body = BAD_JSON[name]
-    if b"records" in shape and name in ANY_VALUE:
-        return  # in v2 a value is any JSON
-    if name.startswith("deep"):
-        body = body[: 2 * DEEP]
-    if shape == b"%b%b":
-        body = body + body
-        path = RECORDS
-    else:
-        body = shape % body
-        path = BATCH if b"entries" in shape else "/topics/t"
-    answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
-    if path == RECORDS and 200 == answer.status:  # a row of objects: each has its own answer
-        assert {400} == {receipt["error_code"] // 100 for receipt in answer.body}
-    else:
-        assert (400, 40002) == (answer.status, answer.body["error_code"]), answer
-    assert not api.cluster.logs
+    for name in BAD_JSON:
+        body = BAD_JSON[name]
+        if b"records" in shape and name in ANY_VALUE:
+            continue  # in v2 a value is any JSON
+        if name.startswith("deep"):
+            body = body[: 2 * DEEP]
+        if shape == b"%b%b":
+            body = body + body
+            path = RECORDS
+        else:
+            body = shape % body
+            path = BATCH if b"entries" in shape else "/topics/t"
+        answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
+        if path == RECORDS and 200 == answer.status:  # a row of objects: each has its own answer
+            assert {400} == {receipt["error_code"] // 100 for receipt in answer.body}, name
+        else:
+            assert (400, 40002) == (answer.status, answer.body["error_code"]), (name, answer)
+        assert not api.cluster.logs, name
 
 
 async def test_what_is_strange_but_valid_is_taken(api):
@@ -150,7 +150,6 @@ BAD_NAMES = [
 ]
 
 
-@pytest.mark.parametrize("name", BAD_NAMES)
 @pytest.mark.parametrize(
     ("method", "path"),
     [
@@ -162,14 +161,15 @@ BAD_NAMES = [
         ("POST", "/topics/{}"),
     ],
 )
-async def test_names_that_no_topic_can_have_lead_nowhere(api, cluster, method, path, name):
-    async with RawConnection(cluster.listeners[0].port) as connection:
-        status, body = await connection.ask(
-            f"{method} {path.format(name)} HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{{}}".encode("latin1")
-        )
-    assert 400 <= status < 500, body
-    assert 400 <= int(str(json.loads(body)["error_code"])[:3]) < 500
-    assert json.loads(body)["message"]
+async def test_names_that_no_topic_can_have_lead_nowhere(api, cluster, method, path):
+    for name in BAD_NAMES:
+        async with RawConnection(cluster.listeners[0].port) as connection:
+            status, body = await connection.ask(
+                f"{method} {path.format(name)} HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{{}}".encode("latin1")
+            )
+        assert 400 <= status < 500, (name, body)
+        assert 400 <= int(str(json.loads(body)["error_code"])[:3]) < 500
+        assert json.loads(body)["message"]
 
 
 @pytest.mark.parametrize(
