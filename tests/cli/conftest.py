@@ -62,7 +62,9 @@ def kraft(
 @pytest.fixture
 def fake_nodes(monkeypatch, away):
     """Replace nodes by a small script; stops those that a test leaves running."""
-    monkeypatch.setattr(node_process, "node_command", lambda arguments: [sys.executable, "-S", str(FAKE_NODE), *arguments])
+    monkeypatch.setattr(
+        node_process, "node_command", lambda arguments: [sys.executable, "-S", str(FAKE_NODE), *arguments]
+    )
     started, start = [], node_process.start
 
     def remembered(*arguments):

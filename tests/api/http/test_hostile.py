@@ -78,12 +78,10 @@ async def test_a_refusal_of_bad_json_names_the_mistake(api, name):
 @pytest.mark.parametrize("shape", [b'{"entries":[{"id":"a"},%b]}', b'{"records":[{},%b]}', b"%b%b"])
 async def test_a_bad_record_among_good_ones_writes_nothing(api, shape):
     await api.topic()
-    for name in BAD_JSON:
-        body = BAD_JSON[name]
+    for name, bad in BAD_JSON.items():
         if b"records" in shape and name in ANY_VALUE:
             continue  # in v2 a value is any JSON
-        if name.startswith("deep"):
-            body = body[: 2 * DEEP]
+        body = bad[: 2 * DEEP] if name.startswith("deep") else bad
         if shape == b"%b%b":
             body = body + body
             path = RECORDS
