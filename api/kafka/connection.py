@@ -36,7 +36,7 @@ from api.kafka.records.repeated_produce import NotRepeated, PendingProduce, Repe
 from api.kafka.registry import SERVED, SERVED_TO_FOLLOWERS, SERVED_TO_LOG_IN, SERVED_WITHOUT_LOGIN
 from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity
 from broker.access.quota_usage import quota_client
-from broker.calls.messages import CALLS_MECHANISM
+from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
 from broker.metrics import FOLLOWERS
 from kraft.peers.connection import watch_for_dead_peer
@@ -358,15 +358,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
     # -- another login --------------------------------------------------------------------------------------------
 
     def begin_login(self, mechanism: str) -> SaslHandshakeResponse:
-        if mechanism == CALLS_MECHANISM and self.identity.is_node:
-            asyncio.get_running_loop().call_soon(self._pass_to_calls)  # after the answer, for which the broker waits
+        if mechanism in (CALLS_MECHANISM, RECORDS_MECHANISM) and self.identity.is_node:
+            asyncio.get_running_loop().call_soon(self._pass_to_calls, mechanism)  # after the answer is sent
             return SaslHandshakeResponse()
         return self._login.handshake(mechanism)
 
-    def _pass_to_calls(self) -> None:
+    def _pass_to_calls(self, mechanism: str) -> None:
         if (transport := self._transport) is not None and not transport.is_closing():
             self.connection_lost(None)
-            self._context.node.calls.incoming.accept(transport)
+            calls = self._context.node.calls
+            (calls.incoming if mechanism == CALLS_MECHANISM else calls.records.incoming).accept(transport)
             transport.resume_reading()
 
     async def log_in(self, message: bytes) -> SaslAuthenticateResponse:

@@ -10,11 +10,23 @@ import asyncio
 import itertools
 import ssl
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from broker.calls.connection import CallConnection
 from broker.calls.incoming import IncomingCalls
-from broker.calls.messages import CALLS_MECHANISM, Answer, BrokerCall, Relay, Reply, Request, answer_decoder, raw
+from broker.calls.messages import (
+    CALLS_MECHANISM,
+    RECORDS_MECHANISM,
+    Answer,
+    BrokerCall,
+    Relay,
+    Reply,
+    Request,
+    answer_in,
+    raw,
+)
+from broker.calls.record_links import RecordLinks
 from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
 from broker.replication.fetchers import replication_endpoint
@@ -44,6 +56,7 @@ class BrokerCalls:
         self._unreachable: set[int] = set()
         self.incoming = IncomingCalls(self._buffers, context.on_bug)
         self.incoming.serve(Relay, self._relay)
+        self.records = RecordLinks(context, self._buffers, partial(self._log_in, mechanism=RECORDS_MECHANISM))
 
     async def call(self, broker_id: int, call: BrokerCall[Answer], *, timeout_s: float = TIMEOUT_S) -> Answer:
         """Return the broker's answer, or raise its error; NETWORK_EXCEPTION if it can't be reached or is silent.
@@ -57,11 +70,11 @@ class BrokerCalls:
             return await self._call_directly(broker_id, call, timeout_s)
         relay = Relay(broker_id, self._request(call), timeout_s)
         self._link_to(broker_id)  # tries to connect meanwhile
-        return _answer_in(await self._call_directly(third_id, relay, timeout_s + RELAY_S), call)
+        return answer_in(await self._call_directly(third_id, relay, timeout_s + RELAY_S), call)
 
     async def _call_directly(self, broker_id: int, call: BrokerCall[Answer], timeout_s: float) -> Answer:
         request = self._request(call)
-        return _answer_in(await self._link_to(broker_id).ask(request, timeout_s), call)
+        return answer_in(await self._link_to(broker_id).ask(request, timeout_s), call)
 
     async def _relay(self, relay: Relay) -> Reply:
         if relay.broker_id == self._broker_id:
@@ -88,14 +101,14 @@ class BrokerCalls:
 
     async def _connect(self, broker_id: int) -> asyncio.Transport:
         try:
-            transport = await self._log_in(broker_id)
+            transport = await self._log_in(broker_id, mechanism=CALLS_MECHANISM)
         except OSError:
             self._unreachable.add(broker_id)
             raise
         self._unreachable.discard(broker_id)
         return transport
 
-    async def _log_in(self, broker_id: int) -> asyncio.Transport:
+    async def _log_in(self, broker_id: int, *, mechanism: str) -> asyncio.Transport:
         image = self._image()
         broker = image.brokers.get(broker_id)
         if broker is None or (endpoint := replication_endpoint(broker)) is None:
@@ -105,7 +118,7 @@ class BrokerCalls:
         )
         try:
             await connection.log_in(self._broker_id, image.access.secret)
-            return await connection.switch_to(CALLS_MECHANISM)
+            return await connection.switch_to(mechanism)
         except BaseException:
             connection.close()
             raise
@@ -118,18 +131,11 @@ class BrokerCalls:
                 self._links.pop(broker_id).close("it is not in service")
 
     async def close(self) -> None:
+        await self.records.close()
         await self.incoming.close()
         for link in self._links.values():
             link.close("this node stops")
         await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
-
-
-def _answer_in(reply: Reply, call: BrokerCall[Answer]) -> Answer:
-    if (failure := reply.failure) is not None:
-        kind = OutcomeUnknownError if failure.is_outcome_unknown else RefusedError
-        raise kind(ErrorCode(failure.code), failure.message)
-    answer: Answer = answer_decoder(type(call)).decode(reply.answer)
-    return answer
 
 
 class _Link:

@@ -5,36 +5,25 @@ earlier connection is refused: a marker that was sent twice must not end the pro
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any
-
-import msgspec
+from collections.abc import Callable
 
 from broker.calls.connection import CallConnection
-from broker.calls.messages import BrokerCall, Failure, Reply, Request, raw
+from broker.calls.handlers import CallHandlers
+from broker.calls.messages import Reply, Request, failure_of, raw
 from broker.errors import OutcomeUnknownError
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
-Handler = Callable[[Any], Awaitable[Any]]
 
-
-class IncomingCalls:
+class IncomingCalls(CallHandlers):
     def __init__(self, buffers: ReceiveBuffers, on_bug: Callable[[BaseException], None]) -> None:
+        super().__init__()
         self._buffers = buffers
         self._on_bug = on_bug
-        self._handlers: dict[str, tuple[type[BrokerCall[Any]], Handler]] = {}
         self._latest: dict[int, tuple[int, int]] = {}
         """By broker: the broker epoch and number of its last call."""
         self._connections: dict[CallConnection[Request], None] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
-
-    def serve(self, call_type: type[BrokerCall[Any]], handler: Handler) -> None:
-        """Answer such calls with `handler`, which may raise RefusedError and OutcomeUnknownError."""
-        self._handlers[call_type.__name__] = call_type, handler
-
-    def handle(self, call: BrokerCall[Any]) -> Awaitable[Any]:
-        return self._handlers[type(call).__name__][1](call)
 
     def accept(self, transport: asyncio.Transport) -> None:
         """Take over the connection of a broker that has logged in."""
@@ -58,10 +47,9 @@ class IncomingCalls:
         """Carry out a request, whichever way it came."""
         try:
             self._admit(request)
-            answer = await self.handle(self._decode(request))
+            answer = await self.handle_request(request)
         except (RefusedError, OutcomeUnknownError) as error:
-            failure = Failure(error.code, error.message, isinstance(error, OutcomeUnknownError))
-            return Reply(request.number, raw(None), failure)
+            return Reply(request.number, raw(None), failure_of(error))
         return Reply(request.number, raw(answer))
 
     def _admit(self, request: Request) -> None:
@@ -69,15 +57,6 @@ class IncomingCalls:
             reason = f"a later call of broker {request.broker_id} has overtaken this one: try again"
             raise RefusedError(ErrorCode.NETWORK_EXCEPTION, reason)
         self._latest[request.broker_id] = request.broker_epoch, request.number
-
-    def _decode(self, request: Request) -> Any:
-        try:
-            return msgspec.msgpack.decode(request.call, type=self._handlers[request.name][0])
-        except (KeyError, msgspec.DecodeError, UnicodeError) as error:
-            raise RefusedError(
-                ErrorCode.UNSUPPORTED_VERSION,
-                f"a broker cannot read the call {request.name} ({error}): install the same release on all nodes",
-            ) from None
 
     def _on_answered(self, task: asyncio.Task[None]) -> None:
         del self._tasks[task]

@@ -1,0 +1,36 @@
+"""The functions with which this broker answers calls, by the name of the call."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+
+from broker.calls.messages import BrokerCall, Request
+from wire.errors import ErrorCode, RefusedError
+
+Handler = Callable[[Any], Awaitable[Any]]
+
+
+class CallHandlers:
+    def __init__(self) -> None:
+        self._handlers: dict[str, tuple[msgspec.msgpack.Decoder[Any], Handler]] = {}
+
+    def serve(self, call_type: type[BrokerCall[Any]], handler: Handler) -> None:
+        """Answer such calls with `handler`, which may raise RefusedError and OutcomeUnknownError."""
+        self._handlers[call_type.__name__] = msgspec.msgpack.Decoder(call_type), handler
+
+    def handle(self, call: BrokerCall[Any]) -> Awaitable[Any]:
+        """Start to answer a call of this broker itself."""
+        return self._handlers[type(call).__name__][1](call)
+
+    def handle_request(self, request: Request) -> Awaitable[Any]:
+        """Start to answer a call of another broker; refuses one that this release does not know."""
+        try:
+            decoder, handler = self._handlers[request.name]
+            call = decoder.decode(request.call)
+        except (KeyError, msgspec.DecodeError, UnicodeError) as error:
+            raise RefusedError(
+                ErrorCode.UNSUPPORTED_VERSION,
+                f"a broker cannot read the call {request.name} ({error}): install the same release on all nodes",
+            ) from None
+        return handler(call)

@@ -1,0 +1,181 @@
+"""Record links: one connection to each broker for the calls that carry records, to a leader or from it.
+
+They are apart from the connections of `broker_calls.py`, so that a large answer delays no transaction. Each call has
+its own deadline and can be cancelled; neither closes the link. Invariant (S15): a call is sent at most once. It fails
+with RefusedError only if it was not sent or was refused, and in any doubt with OutcomeUnknownError.
+"""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from broker.calls.incoming_records import IncomingRecordCalls
+from broker.calls.messages import CANCEL, Answer, BrokerCall, Reply, answer_in
+from broker.calls.record_connection import RecordConnection
+from broker.coordination.host import HostContext
+from broker.errors import OutcomeUnknownError
+from metadata.image import OPERATIONS_METADATA_VERSION, Broker
+from wire.errors import ErrorCode, RefusedError
+from wire.frames import ReceiveBuffers
+
+Connect = Callable[[int], Coroutine[Any, Any, asyncio.Transport]]
+RECONNECT_S: Final = 0.5
+"""The pause after a failed attempt to connect."""
+SILENCE_S_MAX: Final = 1.0
+"""Past its deadline, a call waits for an incomplete reply as long as bytes arrive this often."""
+
+
+class NoLinkError(RefusedError):
+    """The broker cannot be reached over a record link, so nothing was sent."""
+
+    def __init__(self, broker_id: int, reason: str) -> None:
+        super().__init__(ErrorCode.NETWORK_EXCEPTION, f"broker {broker_id} is not reachable: {reason}")
+
+
+class RecordLinks:
+    """Used on the node's loop. A link is opened for its first call."""
+
+    def __init__(self, context: HostContext, buffers: ReceiveBuffers, connect: Connect) -> None:
+        self.incoming = IncomingRecordCalls(buffers, context.on_bug)
+        self._broker_id = context.broker_id
+        self._buffers = buffers
+        self._connect = connect
+        self._links: dict[int, _Link] = {}
+
+    async def call(self, broker: Broker, call: BrokerCall[Answer], *, timeout_s: float) -> Answer:
+        """Return the answer of any broker, this one included, or raise its error.
+
+        Raises NoLinkError at once while attempts to connect fail, and if the broker's release has no record links.
+        """
+        if broker.broker_id == self._broker_id:
+            answer: Answer = await self.incoming.handle(call)
+            return answer
+        link = self._links.get(broker.broker_id)
+        if link is None or link.broker_epoch != broker.epoch:
+            link = self._new_link(broker)
+        return answer_in(await link.ask(call, timeout_s), call)
+
+    def _new_link(self, broker: Broker) -> "_Link":
+        """A broker that has started again gets a new link, since that to its earlier process may never be reset."""
+        if broker.metadata_version_max < OPERATIONS_METADATA_VERSION:
+            raise NoLinkError(broker.broker_id, "its release takes no records from other brokers")
+        if (earlier := self._links.get(broker.broker_id)) is not None:
+            earlier.close("it has started again")
+        link = self._links[broker.broker_id] = _Link(self._broker_id, broker, self._connect, self._buffers)
+        return link
+
+    async def close(self) -> None:
+        await self.incoming.close()
+        for link in self._links.values():
+            link.close("this node stops")
+        await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
+
+
+class _Link:
+    """The link to one process of a broker, over one connection at a time."""
+
+    def __init__(self, own_id: int, broker: Broker, connect: Connect, buffers: ReceiveBuffers) -> None:
+        self.broker_epoch = broker.epoch
+        self._own_id = own_id
+        self._broker_id = broker.broker_id
+        self._connect = connect
+        self._buffers = buffers
+        self._loop = asyncio.get_running_loop()
+        self._numbers = itertools.count()
+        self._connection: RecordConnection[Reply] | None = None
+        self._waiting: dict[int, asyncio.Future[Reply | str]] = {}
+        """By the number of the call: its reply, or why none will come."""
+        self._deadlines: dict[int, asyncio.TimerHandle] = {}
+        self._failure = ""
+        """Why the last attempt to connect failed; empty if it did not."""
+        self._reconnect_at_s = 0.0
+        self._is_closed = False
+        self.connecting = self._loop.create_task(self._open())
+
+    async def _open(self) -> None:
+        try:
+            transport = await self._connect(self._broker_id)
+        except OSError as error:
+            self._failure = str(error) or "no connection in time"
+            self._reconnect_at_s = self._loop.time() + RECONNECT_S
+            return
+        self._failure = ""
+        self._connection = RecordConnection(
+            transport, Reply, self._buffers, on_message=self._on_reply, on_lost=self._on_lost
+        )
+
+    async def ask(self, call: BrokerCall[Any], timeout_s: float) -> Reply:
+        deadline_s = self._loop.time() + timeout_s
+        connection = self._connection
+        if connection is None or not connection.is_writable.is_set():
+            connection = await self._writable_connection(deadline_s)
+        number = next(self._numbers)
+        future = self._waiting[number] = self._loop.create_future()
+        self._deadlines[number] = self._loop.call_at(deadline_s, self._on_deadline, number, timeout_s, -1)
+        try:
+            connection.queue((self._own_id, -1, number, type(call).__name__, call))
+            outcome = await future
+        finally:
+            self._deadlines.pop(number).cancel()
+            if self._waiting.pop(number, None) is not None:
+                connection.queue((self._own_id, -1, number, CANCEL, None))
+        if isinstance(outcome, str):
+            raise OutcomeUnknownError(
+                ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} did not answer: {outcome}"
+            )
+        return outcome
+
+    async def _writable_connection(self, deadline_s: float) -> RecordConnection[Reply]:
+        """Wait for a connection, and until the broker has read the earlier calls: the link's back pressure."""
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                while (connection := self._connection) is None or not connection.is_writable.is_set():
+                    await (self._connected() if connection is None else connection.is_writable.wait())
+        except TimeoutError:
+            reason = f"broker {self._broker_id} took no further request in time: try again"
+            raise RefusedError(ErrorCode.NETWORK_EXCEPTION, reason) from None
+        return connection
+
+    async def _connected(self) -> None:
+        """Wait for an attempt to connect, unless the last one failed; later attempts run without a waiting caller."""
+        is_due = not self._failure or self._loop.time() >= self._reconnect_at_s
+        if is_due and self.connecting.done() and not self._is_closed:
+            self.connecting = self._loop.create_task(self._open())
+        if not self._failure:
+            await asyncio.wait((self.connecting,))
+        if self._connection is None:
+            raise NoLinkError(self._broker_id, self._failure or "the connection was lost")
+
+    def _on_reply(self, _: RecordConnection[Reply], reply: Reply) -> None:
+        if (future := self._waiting.pop(reply.number, None)) is not None and not future.done():
+            future.set_result(reply)
+
+    def _on_deadline(self, number: int, timeout_s: float, received_bytes: int) -> None:
+        """End the wait, unless a large reply is still arriving: it may be this call's, or come before it."""
+        connection, future = self._connection, self._waiting.get(number)
+        if connection is None or future is None or future.done():
+            return
+        if connection.is_within_message and connection.received_bytes > received_bytes:
+            self._deadlines[number] = self._loop.call_later(
+                SILENCE_S_MAX, self._on_deadline, number, timeout_s, connection.received_bytes
+            )
+        else:
+            future.set_result(f"{timeout_s:.1f} s have passed")
+
+    def _on_lost(self, _: RecordConnection[Reply]) -> None:
+        self._end_calls("the connection was lost")
+
+    def _end_calls(self, reason: str) -> None:
+        self._connection = None
+        waiting, self._waiting = self._waiting, {}
+        for future in waiting.values():
+            if not future.done():
+                future.set_result(reason)
+
+    def close(self, reason: str) -> None:
+        self._is_closed = True
+        self.connecting.cancel()
+        if self._connection is not None:
+            self._connection.close()
+        self._end_calls(reason)
