@@ -85,19 +85,19 @@ class Node:
         self._log = logger()
         self._loop = asyncio.get_running_loop()
         self.machine = machine
-        self._clock = machine.clock
+        self.clock = machine.clock
         self.purgatory = AsyncPurgatory(self._loop)
         """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
         self._cluster_image = ClusterImage(identity.cluster_id, post=self._loop.call_soon_threadsafe, on_bug=self.fail)
         self.quorum: MetadataQuorum = machine.quorum_for(config, identity, formation, self._cluster_image)
         self.audit = Audit(now_s=self._loop.time, call_later=self._loop.call_later)
         self.authorizer = self._new_authorizer()
-        self.quota_usage = QuotaUsage(config.quotas, self._clock)
+        self.quota_usage = QuotaUsage(config.quotas, self.clock)
         self.counts = BrokerCounts()
-        self.traffic = TrafficHistory(self.counts, self._clock, existing_topics=lambda: self.image.topic_ids)
+        self.traffic = TrafficHistory(self.counts, self.clock, existing_topics=lambda: self.image.topic_ids)
         self.passwords = Passwords(lambda: self.image.access, threads=machine.threads)
         self.tokens = tokens_for(
-            config.tokens, clock=self._clock, threads=machine.threads, metadata_version=self._metadata_version
+            config.tokens, clock=self.clock, threads=machine.threads, metadata_version=self._metadata_version
         )
         self._controller = self._new_controller()
         self._link = ControllerLink(
@@ -311,7 +311,7 @@ class Node:
             Controller(controller_settings_of(self.config)),
             node_id=self.broker_id,
             image=lambda: self.image,
-            clock=self._clock,
+            clock=self.clock,
             new_id=self.machine.new_id,
             on_bug=self.fail,
             counts=self.counts,
@@ -333,7 +333,7 @@ class Node:
             image=lambda: self.image,
             quorum=self.quorum,
             session=self._session,
-            clock=self._clock,
+            clock=self.clock,
             hanging_transactions=lambda: self.hanging_watch.summary,
             full_disks=self._directories.space.full_disks,
             set_aside=lambda: self._directories.set_aside,
@@ -355,15 +355,15 @@ class Node:
         """What the replicas share."""
         return ReplicaContext(
             broker_id=self.broker_id,
-            clock=self._clock,
+            clock=self.clock,
             purgatory=self.purgatory,
             lag_time_max_ms=self.config.replica_lag_time_max_ms,
             epoch_in_service=self._epoch_in_service,
             on_in_sync_change_wanted=self._in_sync_changes.consider,
             on_follower_disconnected=self._in_sync_changes.consider_later,
             on_damage=self._damage_reports.report,
-            is_up_to_date=lambda: self._session.is_up_to_date(self._clock.monotonic_ms()),
-            has_live_session=lambda: self._session.is_live(self._clock.monotonic_ms()),
+            is_up_to_date=lambda: self._session.is_up_to_date(self.clock.monotonic_ms()),
+            has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             on_set_aside=self._directories.on_set_aside,
             counts=self.counts,
         )
@@ -399,7 +399,7 @@ class Node:
             replica=self.replica,
             wait_until_idle=self._reconciler.wait_until_idle,
             admin=self.admin,
-            shards=ShardContext(clock=self._clock, purgatory=self.purgatory, loop=self._loop),
+            shards=ShardContext(clock=self.clock, purgatory=self.purgatory, loop=self._loop),
             on_bug=self.fail,
         )
 
@@ -408,7 +408,7 @@ class Node:
             broker_id=self.broker_id,
             cluster_id=self.cluster_id,
             broker_epoch=lambda: self.broker_epoch,
-            clock=self._clock,
+            clock=self.clock,
             throttle=ReplicationThrottle(),
             tls=lambda: self.replication_tls,
             secret=lambda: self.image.access.secret,
@@ -486,7 +486,7 @@ class Node:
         Otherwise clients that only reach this broker would never find the next leader.
         """
         leader = image.leader_of(topic, partition)
-        if leader is None or leader.broker_id != self.broker_id or self._session.is_live(self._clock.monotonic_ms()):
+        if leader is None or leader.broker_id != self.broker_id or self._session.is_live(self.clock.monotonic_ms()):
             return leader
         replica = self._reconciler.replicas.get((topic.topic_id, partition))
         if replica is None or not replica.is_cut_off:

@@ -29,7 +29,6 @@ from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, VARIABLE, digest, p
 LIBRARY: Final = "kraft_compiled"
 PACKAGES: Final = ("api", "broker", "kraft", "logstore", "metadata", "wire")
 MODULES: Final = (
-    "api.batch_checks",
     "api.http.routing.partition_choice",
     "api.http.writes.batch_entries",
     "api.kafka.connection",
@@ -46,6 +45,7 @@ MODULES: Final = (
     "api.kafka.records.produce_series",
     "api.kafka.records.repeated_produce",
     "broker.async_purgatory",
+    "broker.batch_checks",
     "broker.fetches.fetch_sessions",
     "broker.job_threads",
     "broker.fetches.partition_fetches",

@@ -7,6 +7,7 @@ Invariants: a failure is never answered with 200, except to an `EventSource`; ba
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
@@ -43,6 +44,8 @@ from api.http.routing.route import add_routes
 from api.http.streams.reconnection import try_again_reply
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
 from api.http.streams.tails import TAILS, Tails
+from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
+from broker.appends.outside_transaction import AppendRecords, append_records
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from wire.errors import RefusedError
@@ -67,7 +70,9 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     context = app[CONTEXT] = Context(node, settings)
     instances = app[INSTANCES] = Instances(context)
     transactional_ids = app[TRANSACTIONAL_IDS] = TransactionalIds(context)
+    joined_writes = app[JOINED_WRITES] = JoinedWrites(context)
     serve_calls(context, instances)
+    _serve_record_calls(context)
     tails = app[TAILS] = Tails(context)
     app[SEARCH_TURNS] = SearchTurns()
     group_series = app[GROUP_SERIES] = GroupSeries(context)
@@ -79,6 +84,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 
     async def close(_app: web.Application) -> None:
         context.drain()
+        await joined_writes.close()
         await transactional_ids.close()
         await instances.close()
         await tails.close()
@@ -89,6 +95,13 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 
     app.on_cleanup.append(close)
     return app
+
+
+def _serve_record_calls(context: Context) -> None:
+    """Take the writes and reads that other nodes forward; they count against this node's limit of bytes in flight."""
+    incoming = context.node.calls.records.incoming
+    incoming.serve(AppendRecords, partial(append_records, context.node, context.in_flight))
+    incoming.on_backlog_change = context.in_flight.change_answers
 
 
 @web.middleware

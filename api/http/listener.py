@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import EMPTY_PAYLOAD, web
 
-from api.batch_checks import BatchSample
 from api.connection_count import ConnectionCount
 from api.http.protocol.errors import BAD_REQUEST, THROTTLED, ApiError
 from api.http.protocol.media import EVENT_STREAM
@@ -22,6 +21,7 @@ from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
 from api.http.routing.route import make_request
+from broker.batch_checks import BatchSample
 from broker.event_log import logger
 
 if TYPE_CHECKING:
@@ -289,7 +289,8 @@ class HttpListener:
         self._app[CONTEXT].drain()
         await asyncio.sleep(min(timeout_s, self._settings.drain_kept_s))  # sleeps: nothing announces such a request
         self._connections.pre_shutdown()
-        await self._connections.shutdown(timeout_s)
+        forwarded = self._app[CONTEXT].node.calls.records.incoming
+        await asyncio.gather(self._connections.shutdown(timeout_s), forwarded.drain(timeout_s))
 
     async def stop(self) -> None:
         if self._server is None:

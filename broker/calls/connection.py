@@ -12,7 +12,7 @@ from kraft.peers.connection import watch_for_dead_peer
 from kraft.unsent_bytes import can_send
 from wire.frames import FrameLengthError, Frames, ReceiveBuffers
 
-Received = TypeVar("Received", Request, Reply)
+Received = TypeVar("Received", bound=Request | Reply)
 
 
 class CallConnection(asyncio.BufferedProtocol, Generic[Received]):

@@ -111,7 +111,8 @@ class _Link:
         if connection is None or not connection.is_writable.is_set():
             connection = await self._writable_connection(deadline_s)
         number = next(self._numbers)
-        future = self._waiting[number] = self._loop.create_future()
+        future: asyncio.Future[Reply | str] = self._loop.create_future()
+        self._waiting[number] = future
         self._deadlines[number] = self._loop.call_at(deadline_s, self._on_deadline, number, timeout_s, -1)
         try:
             connection.queue((self._own_id, -1, number, type(call).__name__, call))

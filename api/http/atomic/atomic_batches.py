@@ -13,18 +13,9 @@ from aiohttp import web
 from api.http.access.rights import client_rights
 from api.http.atomic.atomic_write import AtomicWrite
 from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, parse_batch
-from api.http.atomic.leader_calls import (
-    STABLE_WAIT_MS,
-    AppendInTransaction,
-    AwaitStable,
-    append_in_transaction,
-    await_stable,
-)
-from api.http.atomic.leaders import wait_until_stable
 from api.http.atomic.offsets import CommitConsumed, commit_consumed
 from api.http.atomic.plan import has_long_keys
 from api.http.atomic.receipts import successes_of
-from api.http.atomic.retries import Retries
 from api.http.atomic.transactional_ids import TransactionalIds
 from api.http.consumers.instances import Instances
 from api.http.protocol.bodies import read_body
@@ -35,6 +26,15 @@ from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
 from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry
 from api.http.writes.request_writes import produce_route
+from broker.appends.in_transaction import wait_until_stable
+from broker.appends.retries import Retries
+from broker.appends.transaction_calls import (
+    STABLE_WAIT_MS,
+    AppendInTransaction,
+    AwaitStable,
+    append_in_transaction,
+    await_stable,
+)
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.steps import in_thread_if
@@ -54,7 +54,7 @@ _LATE: Final = {
 def serve_calls(context: Context, instances: Instances) -> None:
     """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
     serve = context.node.calls.incoming.serve
-    serve(AppendInTransaction, partial(append_in_transaction, context))
+    serve(AppendInTransaction, partial(append_in_transaction, context.node, context.in_flight))
     serve(AwaitStable, partial(await_stable, context.node))
     serve(CommitConsumed, partial(commit_consumed, context, instances))
 

@@ -12,15 +12,15 @@ from typing import Final
 import msgspec
 
 from api.http.atomic.bodies import AtomicBatch
-from api.http.atomic.leaders import append_all, wait_until_writable
 from api.http.atomic.offsets import CommitConsumed, send_offsets
 from api.http.atomic.plan import Plan, find_topics, make_plan
 from api.http.atomic.receipts import Receipt, find_repeat, identity_of
-from api.http.atomic.retries import Retries
 from api.http.atomic.transactional_ids import TransactionalId, TransactionalIds
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
 from api.http.routing.context import Context
 from api.http.routing.paths import check_partition
+from broker.appends.in_transaction import append_all, wait_until_writable
+from broker.appends.retries import Retries
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions, EndTransaction
 from metadata.versions import check_transactions

@@ -13,11 +13,10 @@ from api.http.protocol.query import Query
 from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
 from api.http.writes.records_v3 import STORED, EntryId, ProduceBatchResponseSuccessEntry, ProduceRequest, RecordV3
 from api.http.writes.request_writes import TIMEOUT_MS_MAX
+from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS
 
 PARTITIONS_MAX: Final = 1_000
 """The limit is low because each record of the coordinator's log names all partitions of its transaction."""
-TRANSACTION_TIMEOUT_MS: Final = 3_000
-"""The default is short: if the node dies and was the coordinator too, readers wait for a failover and then for this."""
 
 WriterName = Annotated[str, Meta(min_length=1, max_length=249)]
 GroupName = Annotated[str, Meta(min_length=1, max_length=GROUP_ID_LENGTH_MAX)]

@@ -12,7 +12,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from api.http.atomic.bodies import ConsumedOffsets, ConsumedRange
-from api.http.atomic.retries import Retries
 from api.http.consumers.consumer_instance import AT_ONCE, OUT_OF_RANGE, ConsumerInstance
 from api.http.consumers.instances import Instances
 from api.http.protocol.errors import DAMAGED, ApiError, bad_request, topic_not_found
@@ -23,6 +22,7 @@ from api.http.reads.record_rendering import records_in
 from api.http.routing.context import Context
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal
+from broker.appends.retries import Retries
 from broker.calls.messages import BrokerCall
 from broker.groups.group import GroupState
 from broker.groups.offsets import CommittedOffset, TopicPartition

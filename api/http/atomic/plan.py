@@ -8,7 +8,6 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from api.batch_checks import check_if_long
 from api.http.atomic.bodies import PARTITIONS_MAX, AtomicEntry
 from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal, topic_not_found
 from api.http.protocol.in_flight import request_bytes
@@ -17,6 +16,7 @@ from api.http.routing.paths import WAIT_S, check_partition
 from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
+from broker.batch_checks import check_if_long
 from broker.groups.offsets import TopicPartition
 from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition

@@ -16,15 +16,9 @@ from api.http.protocol.errors import STALE_SEQUENCE, ApiError
 from api.http.protocol.fields import date_time
 from api.http.routing.context import Context
 from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry, data_receipt, fields_of
+from broker.appends.transaction_calls import Placement
 
 DIGEST_BYTES: Final = 16
-
-
-class Placement(NamedTuple):
-    """Where the records of one partition are; `append_time_ms` is -1 if each has kept its own timestamp."""
-
-    base_offset: int
-    append_time_ms: int
 
 
 class BatchIdentity(NamedTuple):

@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
-from api.http.atomic.retries import Retries
 from api.http.routing.context import Context
+from broker.appends.retries import Retries
 from broker.calls.messages import Answer, BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.node import Node

@@ -90,6 +90,13 @@ class ApiError(Exception):
         if status in PASSING_STATUSES:
             self.headers.setdefault("Retry-After", str(RETRY_AFTER_S))
 
+    def __copy__(self) -> ApiError:
+        """Return an equal error for another request, which may change it."""
+        headers, details = dict(self.headers), dict(self.details)
+        return type(self)(
+            self.status, self.error_code, self.message, outcome=self.outcome, headers=headers, details=details
+        )
+
     def body(self) -> dict[str, Any]:
         body: dict[str, Any] = {"error_code": self.error_code, "message": self.message, **self.details}
         if self.outcome is not None:

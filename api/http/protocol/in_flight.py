@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from api.http.protocol.errors import THROTTLED, ApiError
+from wire.errors import ErrorCode, RefusedError
 
 FETCH_BYTES_MIN: Final = 64 * 1024
 """One fetch may always return this much."""
@@ -42,18 +43,26 @@ class InFlightBytes:
     def check(self, count: int, held_bytes: int, bytes_max: int) -> None:
         """Refuse `count` further bytes if they exceed `bytes_max` or the node's limit."""
         if held_bytes + count > bytes_max or self.held_bytes + count > self.bytes_max:
-            raise ApiError(
-                429,
-                THROTTLED,
-                f"this node holds {held_bytes} bytes of requests in flight, and the limit is {bytes_max}: "
-                "try again soon",
-            )
+            raise ApiError(429, THROTTLED, _above_limit(held_bytes, bytes_max))
+
+    def reserve(self, count: int) -> None:
+        """Count the records of another broker's call; refuses them above the limit."""
+        if self.held_bytes + count > self.bytes_max:
+            raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, _above_limit(self.held_bytes, self.bytes_max))
+        self.held_bytes += count
+
+    def change(self, count: int) -> None:
+        self.held_bytes += count
 
     def change_answers(self, count: int) -> None:
         """Count bytes of answers that exist already, so cannot be refused."""
         self.held_bytes += count
         self.answer_bytes += count
         assert 0 <= self.answer_bytes <= self.held_bytes, (self.answer_bytes, self.held_bytes)
+
+
+def _above_limit(held_bytes: int, bytes_max: int) -> str:
+    return f"this node holds {held_bytes} bytes of requests in flight, and the limit is {bytes_max}: try again soon"
 
 
 class RequestBytes:

@@ -14,16 +14,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
 import msgspec
 
-from api.batch_checks import check_if_long
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request, too_large_error
 from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import now_ms
 from api.http.routing.leading import Target, WriteKind, at_leader, while_it_leads
-from api.http.writes.clock_skew import correct_after_clock_change
+from api.http.routing.record_link import current_client, may_use_link, needs_http
 from api.http.writes.idempotence import PRODUCER_SEQ
+from broker.appends.clock_skew import correct_after_clock_change
+from broker.appends.outside_transaction import AppendRecords, append_at
+from broker.batch_checks import check_if_long
 from broker.steps import Pace, in_thread_if
 from metadata.topic_configs import in_force
 from wire.compression import DEFAULT_LEVELS
+from wire.errors import RefusedError
 from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header
 
 if TYPE_CHECKING:
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
     from api.http.routing.forwarding import ForwardedAnswer
     from api.http.writes.idempotence import ProducerStamp
+    from broker.access.identity import Identity
     from broker.replication.replica import Replica
     from metadata.image import Broker, Topic
     from wire.record_batch import RecordFields
@@ -76,6 +80,10 @@ class AppendedRecords(NamedTuple):
     leader: Broker
     is_duplicate: bool
     """They had been appended earlier, at these offsets (S13)."""
+
+
+class SeveralClientsError(Exception):
+    """The records would go to the leader as an HTTP request, which names one client only; nothing was written."""
 
 
 class ForwardedReceipt(msgspec.Struct):
@@ -187,9 +195,19 @@ def _record_too_large_error(batch: bytearray, limit_bytes: int) -> ApiError:
 
 
 async def append_batches(
-    context: Context, topic: Topic, partition: int, batches: bytearray, options: ProduceOptions
+    context: Context,
+    topic: Topic,
+    partition: int,
+    batches: bytearray,
+    options: ProduceOptions,
+    *,
+    clients: tuple[Identity, ...] = (),
 ) -> AppendedRecords:
-    """Append at the leader within `options.timeout_ms`, also after a change of leader."""
+    """Append at the leader within `options.timeout_ms`, also after a change of leader.
+
+    `clients`: those whose records these are; by default the client of the current request.
+    """
+    clients = clients or (current_client(),)
     clock = asyncio.get_running_loop().time
     started, started_ms = clock(), now_ms()
     deadline = started + options.timeout_ms / 1000
@@ -222,19 +240,24 @@ async def append_batches(
         )
 
     async def remotely(leader: Broker) -> AppendedRecords:
-        correct_times()
-        query = {"acks": str(options.acks), "timeout": str(left_ms())}
-        if options.expected_offset is not None:
-            query["expected_offset"] = str(options.expected_offset)
+        call = AppendRecords(
+            topic.topic_id,
+            partition,
+            batches,
+            options.acks,
+            left_ms(),
+            correct_times(),
+            options.expected_offset,
+            clients,
+        )
+        # The next leader knows the outcome of an idempotent write, but only the former one that of a plain write.
+        longer_s = ASK_NEXT_LEADER_S if is_idempotent else context.settings.former_leader_wait_s
         try:
-            # The next leader knows the outcome of an idempotent write, but only the former one that of a plain write.
-            longer_s = ASK_NEXT_LEADER_S if is_idempotent else context.settings.former_leader_wait_s
             async with while_it_leads(target, leader, longer_s=longer_s):
-                answer = await context.forwarder.append(leader, topic, partition, batches, query)
+                return await _forward(context, leader, topic, call)
         except TimeoutError:
             message = f"broker {leader.broker_id} got the records, then lost its leadership, and has not answered"
             raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
-        return _decode_receipt(answer, leader)
 
     held = request_bytes()
     held.change_body(len(batches))  # in addition to the request's body, which is still in memory
@@ -248,6 +271,22 @@ async def append_batches(
         )
     finally:
         held.change_body(-len(batches))
+
+
+async def _forward(context: Context, leader: Broker, topic: Topic, call: AppendRecords) -> AppendedRecords:
+    if may_use_link(context):
+        try:
+            done = await append_at(context.node, leader, call)
+            return AppendedRecords(done.base_offset, done.last_offset, done.timestamp_ms, leader, done.is_duplicate)
+        except RefusedError as refused:
+            if not needs_http(refused):
+                raise
+    if call.clients != (current_client(),):
+        raise SeveralClientsError
+    query = {"acks": str(call.acks), "timeout": str(call.timeout_ms)}
+    if call.expected_offset is not None:
+        query["expected_offset"] = str(call.expected_offset)
+    return _decode_receipt(await context.forwarder.append(leader, topic, call.partition, call.batches, query), leader)
 
 
 def _decode_receipt(answer: ForwardedAnswer, leader: Broker) -> AppendedRecords:

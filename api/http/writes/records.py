@@ -11,7 +11,6 @@ from typing import Final
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
-from api.batch_checks import BatchSample, check_readable
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, bad_request, from_refusal
@@ -29,7 +28,6 @@ from api.http.routing.paths import (
     leader_headers,
     redirect_to_leader,
 )
-from api.http.writes.clock_skew import correct_timestamps
 from api.http.writes.idempotence import PRODUCER_SEQ, not_as_stream
 from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.one_record import named_partition, write_fields, write_one
@@ -38,6 +36,8 @@ from api.http.writes.records_v2 import fields_in_steps, json_content, packed_con
 from api.http.writes.records_v3 import STORED, record_decoder
 from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.v2_answers import offsets_reply
+from broker.appends.clock_skew import correct_timestamps
+from broker.batch_checks import BatchSample, check_readable
 from broker.steps import collect
 from wire.errors import RefusedError
 from wire.record_batch import RecordBatch, RecordFields, iterate_batches

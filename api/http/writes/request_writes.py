@@ -12,13 +12,22 @@ from typing import Annotated, Final, Literal, NamedTuple
 from aiohttp import web
 from msgspec import Meta
 
-from api.http.protocol.errors import BATCH, ApiError, Outcome, bad_request, invalid_records, partition_not_found
+from api.http.protocol.errors import (
+    BATCH,
+    RECORD_ERRORS,
+    ApiError,
+    Outcome,
+    bad_request,
+    invalid_records,
+    partition_not_found,
+)
 from api.http.protocol.fields import OffsetField
 from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.partition_choice import are_unkeyed, indexes_by_partition
 from api.http.routing.paths import check_partition, is_forwarded, leader_headers, redirect_to_leader
 from api.http.writes.idempotence import one_named_partition, producer_stamp
+from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
 from api.http.writes.leader_appends import (
     ACKS,
     AppendedRecords,
@@ -84,6 +93,7 @@ class Produce(NamedTuple):
     topic: Topic
     options: ProduceOptions
     wants_redirect: bool
+    writes: JoinedWrites
 
 
 def open_produce(context: Context, request: web.Request, topic: Topic, query: ProduceQuery) -> Produce:
@@ -96,7 +106,7 @@ def open_produce(context: Context, request: web.Request, topic: Topic, query: Pr
     options = ProduceOptions(
         ACKS[query.acks], query.timeout, query.expected_offset, not is_forwarded(request), producer
     )
-    return Produce(context, request, topic, options, query.redirect)
+    return Produce(context, request, topic, options, query.redirect, request.app[JOINED_WRITES])
 
 
 def check_count(produce: Produce, count: int, what: str) -> None:
@@ -151,20 +161,18 @@ async def _with_partitions_of_keys(
 
 async def _write_one(produce: Produce, partition: int, records: Sequence[RecordFields], body_bytes: int) -> WriteResult:
     count = len(records)
-    partitions = [partition] * count
-    all_or_none = count == 1 or produce.options.expected_offset is not None
     try:
-        batches = await build_batches(produce.context, produce.topic, records, records_bytes_max=body_bytes)
-    except ApiError:  # a record fits into no batch
-        if all_or_none:
-            raise
-        return await _write_many(produce, partitions, records, body_bytes)
-    try:
-        return await _append_all(produce, partition, batches, count)
+        appended = await produce.writes.append(produce.topic, partition, records, produce.options, body_bytes)
     except ApiError as error:
-        if all_or_none or not invalid_records(error):
+        if count == 1 or produce.options.expected_offset is not None or not _concerns_single_records(error):
             raise
-        return await _write_many(produce, partitions, records, body_bytes)
+        return await _write_many(produce, [partition] * count, records, body_bytes)
+    return _all_written(partition, appended, count)
+
+
+def _concerns_single_records(error: ApiError) -> bool:
+    """Return whether a record fits into no batch, which shows before the append, or the leader has named records."""
+    return error.outcome is None or RECORD_ERRORS in error.details
 
 
 async def _write_idempotent(
@@ -178,11 +186,11 @@ async def _write_idempotent(
     producer = produce.options.producer
     assert producer is not None
     batch = await build_idempotent_batch(context, topic, records, producer, records_bytes_max=body_bytes)
-    return await _append_all(produce, partition, batch, len(records))
+    appended = await append_batches(context, topic, partition, batch, produce.options)
+    return _all_written(partition, appended, len(records))
 
 
-async def _append_all(produce: Produce, partition: int, batches: bytearray, count: int) -> WriteResult:
-    appended = await append_batches(produce.context, produce.topic, partition, batches, produce.options)
+def _all_written(partition: int, appended: AppendedRecords, count: int) -> WriteResult:
     offsets = range(appended.base_offset, appended.base_offset + count)
     times = [appended.timestamp_ms] * count
     return WriteResult(
@@ -214,9 +222,16 @@ async def _write_group(
         if partition >= len(topic.partitions):
             raise partition_not_found(topic.name, partition, len(topic.partitions))
         try:
-            batches = await build_batches(context, topic, [records[i] for i in group], records_bytes_max=body_bytes)
-        except ApiError:
-            group, batches = await _without_too_large(produce, group, records, written.errors)
+            own = [records[index] for index in group]
+            appended = await produce.writes.append(topic, partition, own, produce.options, body_bytes)
+        except ApiError as error:
+            if error.outcome is None:  # a record fits into no batch
+                group, batches = await _without_too_large(produce, group, records, written.errors)
+            else:
+                group, batches = await _without_invalid(produce, group, records, written.errors, error)
+        else:
+            _store_result(written, group, appended)
+            return
         while group:
             try:
                 appended = await append_batches(context, topic, partition, batches, produce.options)

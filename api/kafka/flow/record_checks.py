@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, TypeVar
 
-from api.batch_checks import BatchSample
+from broker.batch_checks import BatchSample
 from broker.now_or_later import result_of
 from wire.errors import RefusedError
 

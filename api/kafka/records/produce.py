@@ -15,13 +15,13 @@ from typing import Final, NamedTuple, NoReturn
 
 from msgspec.structs import force_setattr
 
-from api.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
 from api.kafka.context import Caller, is_librdkafka
 from api.kafka.flow.record_checks import Steps
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.records.produced_transaction import ProducedTransaction
 from api.kafka.settings import KafkaSettings
 from broker.async_purgatory import AsyncPurgatory
+from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, Outcome, Waiter
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica

@@ -3,9 +3,9 @@
 from struct import Struct
 from typing import Final
 
-from api.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES
 from api.kafka.records import produce
 from api.kafka.records.produced_transaction import transactional_producer
+from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES
 from broker.replication.replica import Replica
 from metadata.image import Topic
 from wire.codec import encode

@@ -8,8 +8,8 @@ outcome (S13, S15).
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from api.batch_checks import LOOP_WEIGHT_MAX, BatchSample, weight_of_batch
 from api.kafka.records.produce_destination import Destination
+from broker.batch_checks import LOOP_WEIGHT_MAX, BatchSample, weight_of_batch
 from logstore.append_rules import check_append
 from logstore.log_answers import AppendResult
 from wire.connection import RequestFrame

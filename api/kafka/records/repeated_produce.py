@@ -16,7 +16,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from api.batch_checks import LOOP_WEIGHT_MAX, weight_of_batch
 from api.kafka.context import Caller
 from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.order.request_order import RequestOrder
@@ -24,6 +23,7 @@ from api.kafka.order.served_api import ServedApi
 from api.kafka.records import produce
 from api.kafka.records.produce_destination import Destination
 from api.kafka.records.produce_series import ProduceSeries
+from broker.batch_checks import LOOP_WEIGHT_MAX, weight_of_batch
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica

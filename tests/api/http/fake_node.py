@@ -22,6 +22,8 @@ from broker.access.authorizer import Authorizer
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
+from broker.calls.handlers import CallHandlers
+from broker.calls.record_links import RecordLinks
 from broker.clock import SystemClock
 from broker.configuration.config_values import Listener
 from broker.configuration.part_settings import QuotaSettings
@@ -60,6 +62,7 @@ from metadata.requests import (
 )
 from tests.metadata.world import DEFAULT_SETTINGS
 from wire.errors import ErrorCode, RefusedError
+from wire.frames import ReceiveBuffers
 from wire.record_batch import iterate_batches, stamp, stamp_log_append_time
 
 CLUSTER_ID = "fake-cluster"
@@ -240,7 +243,10 @@ class FakeNode:
         self.quorum = FakeQuorum()
         self.purgatory = None
         self.is_in_service = True
-        self.calls = SimpleNamespace(incoming=SimpleNamespace(serve=lambda _call, _handler: None))
+        self.clock = SystemClock()
+        self.replication_tls = None
+        hosts = SimpleNamespace(broker_id=broker_id, on_bug=self.fail)
+        self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(hosts, ReceiveBuffers(0), self._link))
         self.transactions = SimpleNamespace(has_topic=False)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
@@ -263,6 +269,9 @@ class FakeNode:
     @property
     def image(self) -> Image:
         return self.cluster.image
+
+    async def _link(self, _broker_id: int) -> asyncio.Transport:
+        raise ConnectionRefusedError("fake nodes forward over HTTP, as those of earlier releases do")
 
     def fail(self, error: BaseException) -> None:
         self.failure = error

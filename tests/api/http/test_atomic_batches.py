@@ -167,7 +167,7 @@ async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(
     assert not (await asyncio.wait([writing], timeout=0.1))[0]
     await older.end(commits=False)
     assert (await writing).body["is_readable"]
-    monkeypatch.setattr("api.http.atomic.leader_calls.STABLE_WAIT_MS", 1)
+    monkeypatch.setattr("broker.appends.transaction_calls.STABLE_WAIT_MS", 1)
     older = await api.open(out, "older")
     assert not (await api.atomic(*both(out, "y"))).body["is_readable"]
     await older.end(commits=False)

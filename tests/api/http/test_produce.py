@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from yarl import URL
 
-from api import batch_checks
-from api.batch_checks import LOOP_WEIGHT_MAX
 from api.http.writes import records_v3
+from broker import batch_checks
+from broker.batch_checks import LOOP_WEIGHT_MAX
 from broker.errors import OutcomeUnknownError
 from metadata.requests import CreateTopicRequest
 from tests.api.http.conftest import quick, waits_for_leaders

@@ -2,9 +2,9 @@
 
 import contextlib
 
-from api.http.atomic.leaders import append_all
-from api.http.atomic.retries import Retries
 from api.http.atomic.transactional_ids import TransactionalId
+from broker.appends.in_transaction import append_all
+from broker.appends.retries import Retries
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.transactions.calls import AddPartitions, EndTransaction
 from broker.transactions.transaction import TransactionPartition

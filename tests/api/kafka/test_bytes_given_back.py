@@ -9,11 +9,11 @@ import weakref
 
 import pytest
 
-from api import batch_checks
 from api.kafka import connection
 from api.kafka.flow import incoming
 from api.kafka.records import produce as produce_api
 from api.kafka.settings import KafkaSettings
+from broker import batch_checks
 from logstore.storage import PosixStorage
 from tests.api.kafka.large_records import filled, request_of
 from tests.api.kafka.messages import batch, fetch, produce, produced

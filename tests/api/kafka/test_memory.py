@@ -7,10 +7,10 @@ import weakref
 
 import pytest
 
-from api import batch_checks
 from api.kafka import connection
 from api.kafka.flow import incoming
 from api.kafka.settings import KafkaSettings
+from broker import batch_checks
 from broker.replication.replica import Replica
 from logstore.storage import PosixStorage
 from tests.api.kafka.large_records import filled, request_of

@@ -5,9 +5,9 @@ import threading
 
 import pytest
 
-from api import batch_checks
-from api.batch_checks import FIRST_BATCHES
 from api.kafka.flow.record_checks import RecordChecks
+from broker import batch_checks
+from broker.batch_checks import FIRST_BATCHES
 from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
 from tests.waiting import until

@@ -10,10 +10,10 @@ from unittest.mock import Mock
 import pytest
 from msgspec import structs
 
-from api.batch_checks import LOOP_WEIGHT_MAX
 from api.kafka.connection import KafkaConnection
 from api.kafka.records.repeated_produce import NOT_REPEATED, NotRepeated, RepeatedProduces
 from broker.access.identity import Identity
+from broker.batch_checks import LOOP_WEIGHT_MAX
 from broker.clock import SystemClock
 from broker.replication.replica import Replica
 from logstore.log.log_sync import LogSync

@@ -1,20 +1,17 @@
-"""Calls the leaders of an atomic batch's partitions side by side, and their successors after a failure."""
+"""Appends in a transaction: calls the leaders of all partitions side by side, and their successors after a failure."""
 
 import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
-from api.http.atomic.leader_calls import AppendFailure, AppendInTransaction, AwaitStable
-from api.http.atomic.receipts import Placement
-from api.http.atomic.retries import Retries
-from api.http.protocol.errors import topic_not_found
-from api.http.routing.context import now_ms
-from api.http.topics.partition_resources import condition_of
-from broker.node import Node
+from broker.appends.host import AppendHost
+from broker.appends.retries import Retries
+from broker.appends.transaction_calls import AppendFailure, AppendInTransaction, AwaitStable, Placement
 from broker.producer import Producer
 from broker.transactions.batch_stamps import in_transaction
 from broker.transactions.host import RETRIABLE
 from broker.transactions.transaction import TransactionPartition
+from metadata.topic_configs import min_in_sync_replicas
 from wire.errors import ErrorCode, RefusedError
 
 T = TypeVar("T")
@@ -32,14 +29,16 @@ LEADER_RETRIABLE: Final = RETRIABLE | {
 }
 
 
-async def wait_until_writable(node: Node, partitions: Collection[TransactionPartition], retries: Retries) -> None:
+async def wait_until_writable(host: AppendHost, partitions: Collection[TransactionPartition], retries: Retries) -> None:
     """Wait for leaders with enough replicas: a transaction could not even be aborted without them."""
 
     async def check() -> None:
-        image, defaults = node.image, node.topic_defaults
-        _by_leader(node, partitions)
+        image, defaults = host.image, host.topic_defaults
+        _by_leader(host, partitions)
         for one in partitions:
-            if condition_of(image, image.topics[one.topic_id], one.partition, defaults).is_under_min_isr:
+            topic = image.topics[one.topic_id]
+            state, wanted = topic.partitions[one.partition], min_in_sync_replicas(topic.configs, defaults)
+            if len(state.in_sync_replicas) < state.in_sync_replicas_needed(wanted):
                 reason = f"{one.topic}-{one.partition} has fewer in-sync replicas than min.insync.replicas"
                 raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
 
@@ -47,46 +46,47 @@ async def wait_until_writable(node: Node, partitions: Collection[TransactionPart
 
 
 async def append_all(
-    node: Node, name: str, producer: Producer, batches: Mapping[TransactionPartition, bytearray], retries: Retries
+    host: AppendHost, name: str, producer: Producer, batches: Mapping[TransactionPartition, bytearray], retries: Retries
 ) -> list[Placement]:
     """Append in the transaction of the id `name`; returns the placements in the order of `batches`."""
     placed: dict[TransactionPartition, Placement] = {}
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
         stamped = [(one, in_transaction(batches[one], producer)) for one in share]
-        outcomes = await node.calls.call(leader_id, AppendInTransaction(name, producer, now_ms(), stamped))
+        outcomes = await host.calls.call(leader_id, AppendInTransaction(name, producer, host.clock.wall_ms(), stamped))
         placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
         for outcome in outcomes:
             if isinstance(outcome, AppendFailure):
                 raise RefusedError(ErrorCode(outcome.code), outcome.message)
 
     async def append_rest() -> None:
-        shares = _by_leader(node, [one for one in batches if one not in placed])
+        shares = _by_leader(host, [one for one in batches if one not in placed])
         await _gather(append_at(leader_id, share) for leader_id, share in shares.items())
 
     await retries.run(append_rest, LEADER_RETRIABLE)
     return [placed[one] for one in batches]
 
 
-async def wait_until_stable(node: Node, offsets: Mapping[TransactionPartition, int], retries: Retries) -> bool:
+async def wait_until_stable(host: AppendHost, offsets: Mapping[TransactionPartition, int], retries: Retries) -> bool:
     """Return whether readers of committed records get these offsets."""
 
     async def ask() -> list[bool]:
         return await _gather(
-            node.calls.call(leader_id, AwaitStable([(one, offsets[one]) for one in share]))
-            for leader_id, share in _by_leader(node, offsets).items()
+            host.calls.call(leader_id, AwaitStable([(one, offsets[one]) for one in share]))
+            for leader_id, share in _by_leader(host, offsets).items()
         )
 
     return all(await retries.run(ask, LEADER_RETRIABLE))
 
 
-def _by_leader(node: Node, partitions: Iterable[TransactionPartition]) -> dict[int, list[TransactionPartition]]:
-    image = node.image
+def _by_leader(host: AppendHost, partitions: Iterable[TransactionPartition]) -> dict[int, list[TransactionPartition]]:
+    image = host.image
     shares: dict[int, list[TransactionPartition]] = {}
     for one in partitions:
         if image.partition(one.topic_id, one.partition) is None:
-            raise topic_not_found(one.topic)
-        leader = node.presumed_leader(image, image.topics[one.topic_id], one.partition)
+            reason = f"topic {one.topic!r} does not exist: create it, or check its name"
+            raise RefusedError(ErrorCode.INCONSISTENT_TOPIC_ID, reason)  # not in `LEADER_RETRIABLE`: it was deleted
+        leader = host.presumed_leader(image, image.topics[one.topic_id], one.partition)
         if leader is None:
             raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{one.topic}-{one.partition} has no leader")
         shares.setdefault(leader.broker_id, []).append(one)

@@ -1,23 +1,19 @@
-"""What the leaders of partitions do for an atomic batch: append its records, and wait until they can be read.
+"""What the leaders of partitions do for a transaction of a broker: append its records, and wait until they can be read.
 
 The names of the calls and of their fields are sent to other brokers. Invariant (T1, T3): records are appended in the
 same turn of the loop in which their verification is checked.
 """
 
 import asyncio
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from api.batch_checks import check_if_long
-from api.http.atomic.bodies import TRANSACTION_TIMEOUT_MS
-from api.http.atomic.receipts import Placement
-from api.http.protocol.in_flight import RequestBytes
-from api.http.routing.context import Context, now_ms
-from api.http.writes.clock_skew import correct_timestamps
+from broker.appends.clock_skew import correct_timestamps
+from broker.appends.host import AppendHost, HeldBytes
+from broker.batch_checks import check_if_long
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
-from broker.node import Node
 from broker.producer import Producer
 from broker.replication.replica import ACKS_ALL, Replica
 from broker.transactions.calls import REPLICAS_WAIT_MS
@@ -26,8 +22,17 @@ from broker.transactions.verification import Verification, check_verified
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
+TRANSACTION_TIMEOUT_MS: Final = 3_000
+"""The default is short: if the node dies and was the coordinator too, readers wait for a failover and then for this."""
 STABLE_WAIT_MS: Final = TRANSACTION_TIMEOUT_MS + 2_000
 """The longest wait for older transactions. Atomic batches end within it; one that is open for longer is not awaited."""
+
+
+class Placement(NamedTuple):
+    """Where the records of one partition are; `append_time_ms` is -1 if each has kept its own timestamp."""
+
+    base_offset: int
+    append_time_ms: int
 
 
 class AppendFailure(Struct, frozen=True):
@@ -50,31 +55,36 @@ class AwaitStable(BrokerCall[bool], frozen=True):
     offsets: list[tuple[TransactionPartition, int]]
 
 
-async def append_in_transaction(context: Context, asked: AppendInTransaction) -> list[Placement | AppendFailure]:
-    node = context.node
-    batches = {node.replica(one.topic_id, one.partition): data for one, data in asked.batches}
+async def append_in_transaction(
+    host: AppendHost, held: HeldBytes, asked: AppendInTransaction
+) -> list[Placement | AppendFailure]:
+    batches = {host.replica(one.topic_id, one.partition): data for one, data in asked.batches}
     deadline_s = asyncio.get_running_loop().time() + REPLICAS_WAIT_MS / 1000
-    held = RequestBytes(context.in_flight)
-    held.change_body(sum(map(len, batches.values())))
+    held.change(size_bytes := sum(map(len, batches.values())))
     try:
-        verified = await node.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
+        verified = await host.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
         return await asyncio.gather(
-            *(_append(asked, replica, bytearray(data), verified, deadline_s) for replica, data in batches.items())
+            *(
+                _append(host, asked, replica, bytearray(data), verified, deadline_s=deadline_s)
+                for replica, data in batches.items()
+            )
         )
     finally:
-        held.release()
+        held.change(-size_bytes)
 
 
 async def _append(
+    host: AppendHost,
     asked: AppendInTransaction,
     replica: Replica,
     buffer: bytearray,
     verified: dict[Replica, Verification],
+    *,
     deadline_s: float,
 ) -> Placement | AppendFailure:
     try:
-        correct_timestamps(buffer, iterate_batches(buffer), sent_ms=asked.sent_ms, now_ms=now_ms())
-        checked = await check_if_long(buffer, replica.log.config, now_ms=now_ms())
+        correct_timestamps(buffer, iterate_batches(buffer), sent_ms=asked.sent_ms, now_ms=host.clock.wall_ms())
+        checked = await check_if_long(buffer, replica.log.config, now_ms=host.clock.wall_ms())
         check_verified(replica, asked.producer, verified)
         appended = await replica.append(
             buffer, acks=ACKS_ALL, timeout_ms=_left_ms(deadline_s), checked=checked, in_transaction=True
@@ -84,15 +94,15 @@ async def _append(
     return Placement(appended.base_offset, appended.timestamp_ms)
 
 
-async def await_stable(node: Node, asked: AwaitStable) -> bool:
+async def await_stable(host: AppendHost, asked: AwaitStable) -> bool:
     deadline_s = asyncio.get_running_loop().time() + STABLE_WAIT_MS / 1000
     for one, offset in asked.offsets:
-        replica = node.replica(one.topic_id, one.partition)
+        replica = host.replica(one.topic_id, one.partition)
         while replica.last_stable_offset <= offset:
             open_ms = max((older.open_ms for older in replica.log.open_transactions()), default=0)
             wait_ms = min(_left_ms(deadline_s), STABLE_WAIT_MS - open_ms)
             threshold = replica.high_watermark + 1
-            if not await node.purgatory.wait_for(replica.high_watermark_key, threshold, timeout_ms=wait_ms):
+            if not await host.purgatory.wait_for(replica.high_watermark_key, threshold, timeout_ms=wait_ms):
                 return False
     return True
 

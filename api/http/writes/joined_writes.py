@@ -1,0 +1,168 @@
+"""Joins the small writes that wait for one partition in one turn of the loop, so that they become one batch.
+
+Nothing waits for further writes. Invariants: offsets follow the order of arrival (S14). Each write gets what it would
+get alone (S15): if the joined records are refused for what they contain, the writes that may be the cause are appended
+one by one, and the others together again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from aiohttp import web
+
+from api.http.protocol.errors import PASSING_STATUSES, ApiError, Outcome, invalid_records
+from api.http.protocol.in_flight import count_request_bytes
+from api.http.routing.context import now_ms
+from api.http.routing.record_link import current_client
+from api.http.writes.leader_appends import (
+    AppendedRecords,
+    ProduceOptions,
+    SeveralClientsError,
+    append_batches,
+    build_batches,
+)
+from broker.appends.clock_skew import UNDER_WAY_MS_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from uuid import UUID
+
+    from api.http.routing.context import Context
+    from broker.access.identity import Identity
+    from metadata.image import Topic
+    from wire.record_batch import RecordFields
+
+WRITE_BYTES_MAX: Final = 32 * 1024
+"""A larger write is a batch of its own, which costs little beside its records."""
+JOINED_BYTES_MAX: Final = 512 * 1024
+JOINED_RECORDS_MAX: Final = 2_000
+
+_Key = tuple["UUID", int, ProduceOptions, bool]
+
+
+class _Write(NamedTuple):
+    records: Sequence[RecordFields]
+    client: Identity
+    outcome: asyncio.Future[AppendedRecords | Exception | None]
+    """None: the request must append its records alone."""
+
+
+class _Joined:
+    __slots__ = ("record_count", "size_bytes", "writes")
+
+    def __init__(self) -> None:
+        self.writes: list[_Write] = []
+        self.size_bytes = self.record_count = 0
+
+
+class JoinedWrites:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._open: dict[_Key, _Joined] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def append(
+        self, topic: Topic, partition: int, records: Sequence[RecordFields], options: ProduceOptions, size_bytes: int
+    ) -> AppendedRecords:
+        """Append all records of a request without a producer id, or none; raises ApiError.
+
+        `size_bytes` is at least the size of their keys, values and headers.
+        """
+        if size_bytes <= WRITE_BYTES_MAX and options.expected_offset is None:
+            outcome = await self._join(topic, partition, records, options, size_bytes)
+            if isinstance(outcome, Exception):
+                raise outcome
+            if outcome is not None:
+                return outcome
+        batches = await build_batches(self._context, topic, records, records_bytes_max=size_bytes)
+        return await append_batches(self._context, topic, partition, batches, options)
+
+    def _join(
+        self, topic: Topic, partition: int, records: Sequence[RecordFields], options: ProduceOptions, size_bytes: int
+    ) -> asyncio.Future[AppendedRecords | Exception | None]:
+        # A batch with this node's time is shifted as a whole if the clock is wrong, so other times get another batch.
+        newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
+        key = topic.topic_id, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
+        loop = asyncio.get_running_loop()
+        joined = self._open.get(key)
+        if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
+            joined = self._open[key] = _Joined()
+            task = loop.create_task(self._write(key, topic, joined))  # it begins in the next turn
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        outcome: asyncio.Future[AppendedRecords | Exception | None] = loop.create_future()
+        joined.writes.append(_Write(records, current_client(), outcome))
+        joined.size_bytes += size_bytes
+        joined.record_count += len(records)
+        return outcome
+
+    async def _write(self, key: _Key, topic: Topic, joined: _Joined) -> None:
+        if self._open.get(key) is joined:
+            del self._open[key]
+        _, partition, options, _ = key
+        count_request_bytes(self._context.in_flight)
+        writes = joined.writes
+        try:
+            while writes:
+                writes = await self._append(topic, partition, writes, options, joined.size_bytes)
+        except Exception as bug:  # noqa: BLE001 - each request reports it as its own
+            for write in writes:
+                _settle(write, bug)
+        finally:
+            for write in writes:
+                write.outcome.cancel()
+
+    async def _append(
+        self, topic: Topic, partition: int, writes: list[_Write], options: ProduceOptions, size_bytes: int
+    ) -> list[_Write]:
+        """Append the writes as one; returns those that must be tried again."""
+        context = self._context
+        records = [record for write in writes for record in write.records]
+        clients = tuple({write.client for write in writes})
+        try:
+            batches = await build_batches(context, topic, records, records_bytes_max=size_bytes)
+            appended = await append_batches(context, topic, partition, batches, options, clients=clients)
+        except SeveralClientsError:
+            return _without_suspects(writes, None)
+        except ApiError as error:
+            is_final = error.status not in PASSING_STATUSES and error.outcome in (None, Outcome.NOT_WRITTEN)
+            if is_final and len(writes) > 1:
+                return _without_suspects(writes, set(invalid_records(error)) or None)
+            for write in writes:
+                _settle(write, copy.copy(error))
+            return []
+        offset = appended.base_offset
+        for write in writes:
+            end_offset = offset + len(write.records)
+            _settle(write, AppendedRecords(offset, end_offset - 1, appended.timestamp_ms, appended.leader, False))  # noqa: FBT003 - quicker than a keyword
+            offset = end_offset
+        return []
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+JOINED_WRITES: Final = web.AppKey("joined writes", JoinedWrites)
+
+
+def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_Write]:
+    """Let the writes with an invalid record go on alone, all if that is None; returns the others."""
+    others, start = [], 0
+    for write in writes:
+        end = start + len(write.records)
+        if invalid is None or not invalid.isdisjoint(range(start, end)):
+            _settle(write, None)
+        else:
+            others.append(write)
+        start = end
+    return others
+
+
+def _settle(write: _Write, outcome: AppendedRecords | Exception | None) -> None:
+    if not write.outcome.done():  # else its request was cancelled
+        write.outcome.set_result(outcome)

@@ -1,0 +1,1 @@
+"""Appends at the leader of any partition, on this broker or another."""
