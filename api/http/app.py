@@ -1,7 +1,7 @@
-"""The aiohttp application of a node, and the middleware that turns every failure into an answer.
+"""The aiohttp application of a node, and what it does around every handler.
 
-The middleware answers errors as JSON with a code and a message (404 and 405 too), logs bugs and answers them with 500,
-compresses answers if the client accepts that, and releases the request's bytes in flight once the answer is sent.
+It answers errors as JSON with a code and a message (404 and 405 too), logs bugs and answers them with 500, compresses
+answers if the client accepts that, and releases the request's bytes in flight once the answer is sent.
 Invariants: a failure is never answered with 200, except to an `EventSource`; bad input never with 500.
 """
 
@@ -31,14 +31,15 @@ from api.http.protocol.errors import (
     from_refusal,
     from_unknown_outcome,
 )
-from api.http.protocol.in_flight import count_request_bytes
+from api.http.protocol.in_flight import RequestBytes, count_request_bytes
 from api.http.protocol.media import label_v2
-from api.http.protocol.replies import compress, error_reply
+from api.http.protocol.replies import GZIP_BYTES_MIN, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
 from api.http.reads.schema_registry import SCHEMA_REGISTRY, SchemaRegistry
 from api.http.routes import routes
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
+from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import add_routes
 from api.http.streams.reconnection import try_again_reply
@@ -66,7 +67,7 @@ FATAL_PACKAGES: Final = ("broker", "logstore")
 
 def create_app(node: Node, settings: HttpSettings) -> web.Application:
     """Create the application of one node; one or several `HttpListener` serve it."""
-    app = web.Application(middlewares=[_answer], client_max_size=settings.body_bytes_max)
+    app = web.Application(client_max_size=settings.body_bytes_max)
     context = app[CONTEXT] = Context(node, settings)
     instances = app[INSTANCES] = Instances(context)
     transactional_ids = app[TRANSACTIONAL_IDS] = TransactionalIds(context)
@@ -79,6 +80,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     loop_delay = app[LOOP_DELAY] = LoopDelay()
     schema_registry = app[SCHEMA_REGISTRY] = SchemaRegistry(settings.schema_registry_url)
     add_routes(app, routes())
+    app[DISPATCHER] = Dispatcher(app, _answer)
     app[KEPT] = {}
     allow_origins(app, settings, lambda: node.image)
 
@@ -104,7 +106,6 @@ def _serve_record_calls(context: Context) -> None:
     incoming.on_backlog_change = context.in_flight.change_answers
 
 
-@web.middleware
 async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
     context = context_of(request)
     request_bytes = count_request_bytes(context.in_flight)
@@ -114,16 +115,21 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
             if context.is_draining:
                 response.force_close()
             label_v2(request, response)
-            await compress(request, response)
-            if isinstance(response, web.Response) and isinstance(body := response.body, bytes):
-                request_bytes.set_answer(len(body))
-                if len(body) > LARGE_BYTES:
-                    await send(request, response)
-                    if isinstance(request.protocol, GuardedConnection):
-                        request.protocol.count_unsent()
+            if type(response) is web.Response and type(body := response.body) is bytes and len(body) >= GZIP_BYTES_MIN:
+                await _compress_and_send(request, response, request_bytes)
         return response
     finally:
         request_bytes.release()
+
+
+async def _compress_and_send(request: web.Request, response: web.Response, request_bytes: RequestBytes) -> None:
+    """Compress an answer that is worth it, and send a large one while its bytes count as in flight."""
+    await compress(request, response)
+    if isinstance(body := response.body, bytes) and len(body) > LARGE_BYTES:
+        request_bytes.set_answer(len(body))
+        await send(request, response)
+        if isinstance(request.protocol, GuardedConnection):
+            request.protocol.count_unsent()
 
 
 async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -8,7 +8,6 @@ incomplete after `header_deadline_s`; it is counted once, from accept to close.
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import EMPTY_PAYLOAD, web
@@ -16,11 +15,11 @@ from aiohttp import EMPTY_PAYLOAD, web
 from api.connection_count import ConnectionCount
 from api.http.protocol.errors import BAD_REQUEST, THROTTLED, ApiError
 from api.http.protocol.media import EVENT_STREAM
-from api.http.protocol.pinned_aiohttp import PinnedConnection, handler_of
+from api.http.protocol.pinned_aiohttp import PinnedConnection
 from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
-from api.http.routing.route import make_request
+from api.http.routing.dispatch import DISPATCHER
 from broker.batch_checks import BatchSample
 from broker.event_log import logger
 
@@ -129,15 +128,13 @@ class GuardedConnection(PinnedConnection):
             self._surplus.refuse(data)
         if self._address is None:
             return
-        before = self.heads_parsed
         in_body = self._payload is not None and not self._payload.is_eof()
-        super().data_received(data)
-        if self.heads_parsed != before:
-            self._head_arrived()
-            if (body := self.last_queued_body) is not None:
-                self._payload = body
-                if self._payload is EMPTY_PAYLOAD and not data.endswith(b"\r\n\r\n"):
-                    self._await_head()  # the same bytes hold the start of another head
+        if (body := self.parse(data)) is not None:
+            if self._head_timer is not None:
+                self._head_arrived()
+            self._payload = body
+            if body is EMPTY_PAYLOAD and not data.endswith(b"\r\n\r\n"):
+                self._await_head()  # the same bytes hold the start of another head
         elif data and not in_body:  # aiohttp calls this without data to resume parsing
             self._head_goes_on(len(data))
 
@@ -160,7 +157,7 @@ class GuardedConnection(PinnedConnection):
 
     def _head_is_late(self) -> None:
         self._head_timer = None
-        if self.is_answering or self.last_queued_body is not None:
+        if self.is_answering or self.has_queued_request:
             self._await_head()  # earlier requests are still being answered, so this one must wait
         elif self.transport is not None:
             self.transport.abort()
@@ -168,8 +165,12 @@ class GuardedConnection(PinnedConnection):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Answer in JSON also where aiohttp refuses a request before the application sees it (an unknown `Expect`)."""
-        if isinstance(resp, web.HTTPException):
+        """Send the answer; in JSON also where aiohttp refuses a request by itself (an unknown `Expect`)."""
+        if type(resp) is web.Response:
+            is_for_page = "Origin" in request.headers or self._context.settings.allowed_origins  # `cross_origin.py`
+            if not (is_for_page or resp.prepared) and self.send_at_once(request, resp):
+                return resp, False
+        elif isinstance(resp, web.HTTPException):
             resp = error_reply(ApiError(resp.status, resp.status, resp.text or resp.reason))
         return await super().finish_response(request, resp, start_time)
 
@@ -199,7 +200,8 @@ class GuardedConnection(PinnedConnection):
 class GuardedServer(web.Server):
     def __init__(self, app: web.Application, count: ConnectionCount) -> None:
         # As aiohttp's own runner does, which does not allow another class of connections.
-        super().__init__(handler_of(app), request_factory=partial(make_request, app))
+        dispatcher: Any = app[DISPATCHER]
+        super().__init__(dispatcher.handle, request_factory=dispatcher.make_request)
         self._count = count
         self._context = app[CONTEXT]
 

@@ -10,7 +10,9 @@ import asyncio
 import base64
 import binascii
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from api.http.access.cluster_pages import SCRIPT_HEADER
 from api.http.protocol.errors import RETRIABLE, ApiError, not_authenticated
@@ -33,7 +35,7 @@ BEARER: Final = 'Bearer realm="kraft"'
 WRONG: Final = "wrong user name or password"
 
 
-class Login(NamedTuple):
+class Login(Struct, frozen=True):
     identity: Identity
     challenge: str = ""
     """For `WWW-Authenticate`: how to log in; empty if no client can."""

@@ -99,13 +99,11 @@ class NodeSignature:
         return {IDENTITY: f"{claim.text()},{signature}"}
 
     async def client_of(self, request: web.Request) -> Identity | None:
-        """Return who asks by way of another node; None if the request comes from its client, or from an old node.
+        """Return who asks by way of another node, for a request with headers of nodes; None if an old node sent it.
 
         Raises 400 for headers that only nodes may send, unless a node of this cluster has sent them.
         """
         headers = request.headers
-        if not any(name in headers for name in NODE_HEADERS):
-            return None
         node = self._node
         claim = self._verified(request)
         if claim is None:

@@ -108,8 +108,10 @@ class RequestBytes:
         self.answer_bytes = total
 
     def release(self) -> None:
-        self.set_body(0)
-        self.set_answer(0)
+        self._account.held_bytes -= self.body_bytes
+        self.body_bytes = 0
+        if self.answer_bytes:
+            self.set_answer(0)
 
 
 _current: Final[ContextVar[RequestBytes]] = ContextVar("held")

@@ -67,9 +67,21 @@ async def decode_records(decoder: Decoder[T], body: bytes, *, stored: Collection
 
     `stored`: fields whose JSON text is stored unchanged; repeated names are allowed inside them.
     """
+    if len(body) <= DIGITS_MAX:  # too short for any limit, so only a mistake needs the steps below
+        try:
+            value = decoder.decode(body)
+        except (msgspec.DecodeError, ValueError, RecursionError):
+            pass
+        else:
+            if (body.isascii() or _is_utf8(body)) and encodes_as_given(value, body):
+                return value
     value = await decode_unchecked(decoder, body)
     await check_no_repeats(value, body, stored=stored)
     return value
+
+
+def _is_utf8(body: bytes) -> bool:
+    return body.decode(errors="ignore").encode() == body
 
 
 async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:

@@ -3,41 +3,76 @@
 `pyproject.toml` allows aiohttp up to the newest minor release with which these names were tested.
 """
 
-from typing import Any
+from typing import Any, Final, TypeVar
 
-from aiohttp import web
-from aiohttp.http import RawRequestMessage
+from aiohttp import hdrs, web
+from aiohttp.helpers import rfc822_formatted_time
+from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
+from aiohttp.http_writer import _serialize_headers
+
+AT_ONCE_BYTES_MAX: Final = 64 * 1024
+
+AnyRequest = TypeVar("AnyRequest", bound=web.Request)
 
 
 class PinnedConnection(web.RequestHandler):
-    """aiohttp's connection, which shows how far its parser and its handler are."""
+    """aiohttp's connection, which shows how far its parser and its handler are, and can answer in one step."""
 
     __slots__ = ()
-
-    @property
-    def heads_parsed(self) -> int:
-        return self._request_count
 
     @property
     def is_answering(self) -> bool:
         return self._current_request is not None
 
     @property
-    def last_queued_body(self) -> Any:
-        """The body of the last request that waits for the handler; None if no request waits."""
-        return self._messages[-1][1] if self._messages else None
+    def has_queued_request(self) -> bool:
+        return bool(self._messages)
+
+    def parse(self, data: bytes) -> Any:
+        """Take received bytes; returns the body of the last request whose head they complete, None if there is none."""
+        before = self._request_count
+        web.RequestHandler.data_received(self, data)
+        return self._messages[-1][1] if self._request_count != before else None
 
     def serve_nothing(self) -> None:
         """Ignore what the client sends; `force_close` would close the transport too."""
         self._force_close = True
 
+    def send_at_once(self, request: web.BaseRequest, response: web.Response) -> bool:
+        """Send the usual answer with one write, as aiohttp would in a dozen coroutines; False for any other answer.
 
-def handler_of(app: web.Application) -> Any:
-    """Return the function that aiohttp's `AppRunner` calls for each request."""
-    return app._handle  # noqa: SLF001 - see above
+        The usual one has status 200 and a body, and keeps its HTTP/1.1 connection open. No signal is sent for it.
+        """
+        body, headers, transport = response.body, response.headers, self.transport
+        is_usual = (
+            response.status == 200
+            and type(body) is bytes
+            and len(body) <= AT_ONCE_BYTES_MAX
+            and response.keep_alive is None
+            and request.keep_alive
+            and request.version == HttpVersion11
+            and request.method != hdrs.METH_HEAD
+            and hdrs.CONTENT_TYPE in headers
+            and hdrs.CONNECTION not in headers
+        )
+        if not is_usual or self._paused or self._upgraded or transport is None or transport.is_closing():
+            return False
+        assert type(body) is bytes
+        headers[hdrs.CONTENT_LENGTH] = str(len(body))
+        headers[hdrs.DATE] = rfc822_formatted_time()
+        headers[hdrs.SERVER] = SERVER_SOFTWARE
+        transport.write(_serialize_headers("HTTP/1.1 200 OK", headers) + body)
+        response._keep_alive = True  # noqa: SLF001 - see above
+        return True
 
 
-def new_request(app: web.Application, message: RawRequestMessage, *connection: Any) -> web.Request:
-    """Create a request as aiohttp's `AppRunner` does."""
-    request: web.Request = app._make_request(message, *connection)  # noqa: SLF001 - see above
+def new_request(
+    app: web.Application, kind: type[AnyRequest], message: RawRequestMessage, connection: tuple[Any, ...]
+) -> AnyRequest:
+    """Create a request as aiohttp's `AppRunner` does, but of another class."""
+    request: AnyRequest = app._make_request(message, *connection, _cls=kind)  # type: ignore[assignment,misc]  # noqa: SLF001 - see above
     return request
+
+
+def set_match(request: web.Request, match_info: web.UrlMappingMatchInfo) -> None:
+    request._match_info = match_info  # noqa: SLF001 - see above

@@ -11,6 +11,7 @@ from api.http.access.login import Login, challenge_of, check_login, log_in
 from api.http.access.needs import NOTHING
 from api.http.access.quotas import ClientQuota, answer_within_quota
 from api.http.access.rights import Rights, begin_request
+from api.http.protocol.node_headers import has_node_headers
 from api.http.protocol.query import check_no_query
 from api.http.routing.context import context_of
 from api.http.routing.paths import path_text
@@ -30,12 +31,12 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """
     context, route = context_of(request), route_of(request)
     node, settings = context.node, context.settings
-    client = await context.node_signature.client_of(request)
+    client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
     if client is None:
         node.counts.http_requests += 1
         if route is None or not route.is_open:
             check_host(request, settings, node.image)
-        if (allowed := preflight_reply(request, settings, node.image)) is not None:
+        if route is None and (allowed := preflight_reply(request, settings, node.image)) is not None:
             return allowed
         if route is None or route.is_write:
             check_origin(request, settings, node.image)

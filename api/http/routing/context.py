@@ -17,6 +17,7 @@ from api.http.routing.partition_choice import PartitionChoice
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
+    from api.http.routing.route import Route
     from api.http.settings import HttpSettings
     from broker.node import Node
     from metadata.answers import AdminAnswer
@@ -77,8 +78,17 @@ class Context:
 CONTEXT: Final = web.AppKey("context", Context)
 
 
+class NodeRequest(web.Request):
+    """The class of all requests, whose handlers ask for these several times."""
+
+    ATTRS = web.Request.ATTRS | {"context", "route"}
+    context: Context
+    route: Route | None
+
+
 def context_of(request: web.Request) -> Context:
-    return request.app[CONTEXT]
+    context: Context = request.context  # type: ignore[attr-defined]  # all are of `NodeRequest`
+    return context
 
 
 def now_ms() -> int:

@@ -13,7 +13,6 @@ from wire.partitioner import partitions_for_keys
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from uuid import UUID
 
     from metadata.image import Image, Topic
     from wire.record_batch import RecordFields
@@ -23,19 +22,27 @@ TOPICS_MAX: Final = 10_000
 
 class PartitionChoice:
     def __init__(self) -> None:
-        self._turns: dict[UUID, int] = {}
+        self._turns: dict[str, int] = {}
+        """By the name of the topic, whose hash is quicker than that of its id."""
 
     def next_partition(self, image: Image, topic: Topic) -> int:
         """Return the next partition that has a leader; any partition if none has."""
         count = len(topic.partitions)
-        first = self._turns.get(topic.topic_id, -1) + 1
+        first = self._turns.get(topic.name, -1) + 1
         if len(self._turns) >= TOPICS_MAX:
             self._turns.clear()  # drops deleted topics; the others merely start again at partition 0
         for turn in range(first, first + count):
             if image.leader_of(topic, turn % count) is not None:
-                self._turns[topic.topic_id] = turn % count
+                self._turns[topic.name] = turn % count
                 return turn % count
         return first % count
+
+    def partition_for(self, image: Image, topic: Topic, key: bytes | None) -> int:
+        """Return the partition for the only record of a request."""
+        count = len(topic.partitions)
+        if count == 1:
+            return 0
+        return self.next_partition(image, topic) if key is None else partitions_for_keys([key], count)[0]
 
     def assign(
         self, image: Image, topic: Topic, records: Sequence[RecordFields], named: Sequence[int | None]

@@ -7,6 +7,7 @@ leader (`X-Leader-Id`, `X-Leader-Url`); with `?redirect=1` the client is redirec
 from __future__ import annotations
 
 import asyncio
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from api.http.routing.context import Context
-    from metadata.image import Broker, Topic
+    from metadata.image import Broker, Endpoint, Topic
 
 WAIT_S: Final = 0.01
 LEADER_ID: Final = "X-Leader-Id"
@@ -70,10 +71,10 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
     """Return the topic in the path; waits a moment for one that another node has just created."""
     check_cluster(context, request)
     name = request.match_info["topic"]
-    check_name(name)
     topic = context.node.image.topic(name)
     give_up = 0.0
     while topic is None:
+        check_name(name)
         now = asyncio.get_running_loop().time()
         give_up = give_up or now + context.settings.unknown_topic_wait_s
         if now >= give_up:
@@ -108,13 +109,18 @@ def check_partition(topic: Topic, partition: int) -> int:
 
 
 def broker_url(context: Context, broker: Broker) -> str:
-    return f"{context.settings.scheme}://{url_host(broker.http.host)}:{broker.http.port}"
+    return _url(context.settings.scheme, broker.http)
+
+
+@lru_cache(maxsize=1024)
+def _url(scheme: str, at: Endpoint) -> str:
+    return f"{scheme}://{url_host(at.host)}:{at.port}"
 
 
 def leader_headers(context: Context, leader: Broker | None) -> dict[str, str]:
     if leader is None:
         return {}
-    return {LEADER_ID: str(leader.broker_id), LEADER_URL: broker_url(context, leader)}
+    return {LEADER_ID: str(leader.broker_id), LEADER_URL: _url(context.settings.scheme, leader.http)}
 
 
 def is_forwarded(request: web.Request) -> bool:

@@ -11,15 +11,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from aiohttp import web
-from yarl import URL
 
 from api.http.access.needs import NOTHING, Needs
 from api.http.protocol.media import JSON
-from api.http.protocol.pinned_aiohttp import new_request
 
 if TYPE_CHECKING:
-    from aiohttp.http import RawRequestMessage
-
     from api.http.protocol.query import Query
     from metadata.access.client_quotas import QuotaKey
 
@@ -84,12 +80,12 @@ class Route(NamedTuple):
         return self.needs == NOTHING
 
 
-_ROUTES: Final = web.AppKey("routes", dict[web.AbstractRoute, Route])
+ROUTES: Final = web.AppKey("routes", dict[web.AbstractRoute, Route])
 
 
 def add_routes(app: web.Application, routes: Iterable[Route]) -> None:
     """Serve the routes; a GET answers HEAD too."""
-    known = app[_ROUTES] = {}
+    known = app[ROUTES] = {}
     for route in routes:
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)  # aiohttp's own matches no name with a brace
         resource = app.router.add_resource(pattern)
@@ -99,18 +95,10 @@ def add_routes(app: web.Application, routes: Iterable[Route]) -> None:
 
 def route_of(request: web.Request) -> Route | None:
     """Return the request's route; None if there is nothing at its path, or not by its method."""
-    return request.app[_ROUTES].get(request.match_info.route)
+    route: Route | None = request.route  # type: ignore[attr-defined]  # all are of `NodeRequest`
+    return route
 
 
 def routes_of(app: web.Application) -> list[Route]:
     """Return all routes that the application serves."""
-    return [route for served, route in app[_ROUTES].items() if served.method == route.method]
-
-
-def make_request(app: web.Application, message: RawRequestMessage, *connection: Any) -> web.Request:
-    """Create the request for the application, which serves each path with and without a slash at its end."""
-    url = message.url
-    if url.raw_path.endswith("/") and url.raw_path != "/":
-        shorter = URL.build(path=url.raw_path[:-1], query_string=url.raw_query_string, encoded=True)
-        message = message._replace(url=shorter)
-    return new_request(app, message, *connection)
+    return [route for served, route in app[ROUTES].items() if served.method == route.method]

@@ -40,9 +40,9 @@ class ProducerStamp(NamedTuple):
 
 def producer_stamp(request: web.Request) -> ProducerStamp | None:
     headers = request.headers
-    given = [name for name in _BOUNDS if name in headers]
-    if not given:
+    if not (PRODUCER_ID in headers or PRODUCER_EPOCH in headers or PRODUCER_SEQ in headers):
         return None
+    given = [name for name in _BOUNDS if name in headers]
     if len(given) != len(_BOUNDS):
         missing = ", ".join(name for name in _BOUNDS if name not in headers)
         raise bad_request(f"the header {given[0]} is given without {missing}: an idempotent produce needs all three")

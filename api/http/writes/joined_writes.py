@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import copy
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, Outcome, invalid_records
 from api.http.protocol.in_flight import count_request_bytes
@@ -28,7 +29,6 @@ from broker.appends.clock_skew import UNDER_WAY_MS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from uuid import UUID
 
     from api.http.routing.context import Context
     from broker.access.identity import Identity
@@ -40,10 +40,10 @@ WRITE_BYTES_MAX: Final = 32 * 1024
 JOINED_BYTES_MAX: Final = 512 * 1024
 JOINED_RECORDS_MAX: Final = 2_000
 
-_Key = tuple["UUID", int, ProduceOptions, bool]
+_Key = tuple[int, int, ProduceOptions, bool]
 
 
-class _Write(NamedTuple):
+class _Write(Struct, frozen=True):
     records: Sequence[RecordFields]
     client: Identity
     outcome: asyncio.Future[AppendedRecords | Exception | None]
@@ -85,7 +85,7 @@ class JoinedWrites:
     ) -> asyncio.Future[AppendedRecords | Exception | None]:
         # A batch with this node's time is shifted as a whole if the clock is wrong, so other times get another batch.
         newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
-        key = topic.topic_id, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
+        key = topic.topic_id.int, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
         loop = asyncio.get_running_loop()
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:

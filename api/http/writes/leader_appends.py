@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Final, TypedDict
 
 import msgspec
 
@@ -59,7 +59,7 @@ GZIP_LEVEL_UNSET: Final = -1
 """Kafka's value of `compression.gzip.level` that selects the library's default."""
 
 
-class ProduceOptions(NamedTuple):
+class ProduceOptions(msgspec.Struct, frozen=True, gc=False):
     """The options of a produce, from its query and headers."""
 
     acks: int
@@ -71,7 +71,7 @@ class ProduceOptions(NamedTuple):
     """For an idempotent produce: the producer and sequence of its batch."""
 
 
-class AppendedRecords(NamedTuple):
+class AppendedRecords(msgspec.Struct, frozen=True, gc=False):
     """The offsets of appended records; `timestamp_ms` is -1 if each record kept its own."""
 
     base_offset: int

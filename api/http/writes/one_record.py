@@ -8,9 +8,11 @@ from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import now_ms
 from api.http.writes.records_v3 import fields_of, receipt_of
-from api.http.writes.request_writes import write
+from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, all_written, write
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from aiohttp import web
 
     from api.http.writes.records_v3 import RecordV3
@@ -25,18 +27,27 @@ def named_partition(of_path: int | None, of_record: int | None) -> int | None:
     return of_record if of_path is None else of_path
 
 
-async def write_one(produce: Produce, partition: int | None, record: RecordV3, *, body_bytes: int) -> web.Response:
+def write_one(produce: Produce, partition: int | None, record: RecordV3, *, body_bytes: int) -> Awaitable[web.Response]:
     wanted = named_partition(partition, record.named_partition)
-    (fields,) = fields_of([record], now_ms())
-    return await write_fields(produce, wanted, fields, body_bytes=body_bytes, record=record)
+    return write_fields(produce, wanted, fields_of((record,), now_ms())[0], body_bytes=body_bytes, record=record)
 
 
 async def write_fields(
     produce: Produce, partition: int | None, fields: RecordFields, *, body_bytes: int, record: RecordV3 | None = None
 ) -> web.Response:
-    """Write one record; `record` is its JSON form, if it has one."""
-    written = await write(produce, [fields], [partition], body_bytes=body_bytes)
-    if written.errors:
-        raise written.errors[0]
-    receipt = receipt_of(produce, written, 0, record, fields)
-    return json_reply(receipt, headers=written.headers(produce.context))
+    """Write one record; `record` is its JSON form, if it has one.
+
+    The most frequent request of all goes straight to its partition; `write` handles what needs more than that.
+    """
+    context, topic, options = produce.context, produce.topic, produce.options
+    is_plain = options.producer is None and not produce.wants_redirect and body_bytes <= LOOP_KEY_BYTES_MAX
+    if is_plain and (partition is None or partition < len(topic.partitions)):
+        if partition is None:
+            partition = context.partition_choice.partition_for(context.node.image, topic, fields[0])
+        appended = await produce.writes.append(topic, partition, (fields,), options, body_bytes)
+        written = all_written(partition, appended, 1)
+    else:
+        written = await write(produce, [fields], [partition], body_bytes=body_bytes)
+        if written.errors:
+            raise written.errors[0]
+    return json_reply(receipt_of(produce, written, 0, record, fields), headers=written.headers(context))

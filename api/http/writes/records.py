@@ -97,12 +97,12 @@ async def post_to_topic(request: web.Request) -> web.StreamResponse:
     return await _post(produce, media_type, partition, query.key)
 
 
-async def _post(produce: Produce, media_type: str, partition: int | None, key: bytes | None) -> web.StreamResponse:
+def _post(produce: Produce, media_type: str, partition: int | None, key: bytes | None) -> Awaitable[web.StreamResponse]:
     """Write a body of this type; `partition` is that of all its records."""
     if produce.wants_redirect and partition is not None:
         redirect_to_leader(produce.context, produce.request, produce.topic, partition)
     if media_type == OCTET_STREAM:
-        return await _post_octets(produce, partition, key)
+        return _post_octets(produce, partition, key)
     post = _POSTS.get(media_type)
     if post is None:
         raise media_type_error(media_type, *_POSTS, OCTET_STREAM)
@@ -111,7 +111,7 @@ async def _post(produce: Produce, media_type: str, partition: int | None, key: b
             f"key in the query does not go with {media_type}: it is for {OCTET_STREAM}, whose body is one record; in "
             "JSON, MessagePack and record batches each record has its own key"
         )
-    return await post(produce, partition)
+    return post(produce, partition)
 
 
 async def _post_json(produce: Produce, partition: int | None) -> web.StreamResponse:

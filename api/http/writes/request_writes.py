@@ -7,10 +7,10 @@ the request (S14). Refuses an expected offset for several partitions, and a prod
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal
 
 from aiohttp import web
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from api.http.protocol.errors import (
     BATCH,
@@ -67,7 +67,7 @@ class ProduceQuery(Query):
     """Answer 307 with the leader's address if another node leads the partition."""
 
 
-class WriteResult(NamedTuple):
+class WriteResult(Struct, frozen=True):
     """The outcome of each record, by its index in the request."""
 
     partitions: Sequence[int]
@@ -82,10 +82,10 @@ class WriteResult(NamedTuple):
 
     def headers(self, context: Context) -> dict[str, str]:
         """Return `X-Leader-*` if one broker has appended all records."""
-        return leader_headers(context, next(iter(self.leaders.values()))) if len(self.leaders) == 1 else {}
+        return leader_headers(context, *self.leaders.values()) if len(self.leaders) == 1 else {}
 
 
-class Produce(NamedTuple):
+class Produce(Struct, frozen=True):
     """One request to write; `wants_redirect`: the client prefers a redirect to the leader."""
 
     context: Context
@@ -167,7 +167,7 @@ async def _write_one(produce: Produce, partition: int, records: Sequence[RecordF
         if count == 1 or produce.options.expected_offset is not None or not _concerns_single_records(error):
             raise
         return await _write_many(produce, [partition] * count, records, body_bytes)
-    return _all_written(partition, appended, count)
+    return all_written(partition, appended, count)
 
 
 def _concerns_single_records(error: ApiError) -> bool:
@@ -187,10 +187,10 @@ async def _write_idempotent(
     assert producer is not None
     batch = await build_idempotent_batch(context, topic, records, producer, records_bytes_max=body_bytes)
     appended = await append_batches(context, topic, partition, batch, produce.options)
-    return _all_written(partition, appended, len(records))
+    return all_written(partition, appended, len(records))
 
 
-def _all_written(partition: int, appended: AppendedRecords, count: int) -> WriteResult:
+def all_written(partition: int, appended: AppendedRecords, count: int) -> WriteResult:
     offsets = range(appended.base_offset, appended.base_offset + count)
     times = [appended.timestamp_ms] * count
     return WriteResult(

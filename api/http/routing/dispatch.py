@@ -1,0 +1,79 @@
+"""Finds the route of a request, and passes the request on. It replaces aiohttp's `Application._handle`.
+
+aiohttp's router tries the patterns of the routes one by one, so the result is kept for each method and path.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from aiohttp import hdrs, web
+from yarl import URL
+
+from api.http.protocol.pinned_aiohttp import new_request, set_match
+from api.http.routing.context import CONTEXT, NodeRequest
+from api.http.routing.route import ROUTES
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from aiohttp.http import RawRequestMessage
+
+    from api.http.routing.route import Handler, Route
+
+    Answer = Callable[[web.Request, Handler], Awaitable[web.StreamResponse]]
+    _Match = tuple[web.UrlMappingMatchInfo, Route | None, Handler]
+
+MATCHES_MAX: Final = 4096
+PATH_LENGTH_MAX: Final = 512
+"""The match of a longer path is not kept."""
+
+
+class Dispatcher:
+    def __init__(self, app: web.Application, answer: Answer) -> None:
+        """`answer` gets each request with the handler of its route, which the application's middlewares wrap."""
+        self._app = app
+        self._context = app[CONTEXT]
+        self._answer = answer
+        self._matches: dict[tuple[str, str], _Match] = {}
+
+    def make_request(self, message: RawRequestMessage, *connection: Any) -> web.Request:
+        """Create the request for the application, which serves each path with and without a slash at its end."""
+        path = message.url.raw_path
+        if path[-1:] == "/" and path != "/":
+            shorter = URL.build(path=path[:-1], query_string=message.url.raw_query_string, encoded=True)
+            message = message._replace(url=shorter)
+        request = new_request(self._app, NodeRequest, message, connection)
+        request.context = self._context
+        return request
+
+    def handle(self, request: NodeRequest) -> Awaitable[web.StreamResponse]:
+        match = self._matches.get((request.method, request.rel_url.raw_path))
+        if match is None or hdrs.EXPECT in request.headers:
+            return self._match_and_handle(request)
+        match_info, request.route, handler = match
+        set_match(request, match_info)
+        return self._answer(request, handler)
+
+    async def _match_and_handle(self, request: NodeRequest) -> web.StreamResponse:
+        match_info = await self._app.router.resolve(request)
+        match_info.add_app(self._app)
+        match_info.freeze()
+        set_match(request, match_info)
+        request.route = self._app[ROUTES].get(match_info.route)
+        handler = match_info.handler
+        for middleware in reversed(self._app.middlewares):
+            handler = partial(middleware, handler=handler)  # type: ignore[call-arg]  # as aiohttp calls them
+        path = request.rel_url.raw_path
+        if request.route is not None and len(path) <= PATH_LENGTH_MAX:
+            if len(self._matches) >= MATCHES_MAX:
+                self._matches.clear()
+            self._matches[request.method, path] = match_info, request.route, handler
+        if request.headers.get(hdrs.EXPECT):
+            await match_info.expect_handler(request)
+            await request.writer.drain()
+        return await self._answer(request, handler)
+
+
+DISPATCHER: Final = web.AppKey("dispatcher", Dispatcher)
