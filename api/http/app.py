@@ -35,6 +35,8 @@ from api.http.protocol.in_flight import RequestBytes, count_request_bytes
 from api.http.protocol.media import label_v2
 from api.http.protocol.replies import GZIP_BYTES_MIN, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
+from api.http.reads.forwarded_fetches import answer_fetch
+from api.http.reads.leader_reads import FetchRecords
 from api.http.reads.schema_registry import SCHEMA_REGISTRY, SchemaRegistry
 from api.http.routes import routes
 from api.http.routing.admission import admit
@@ -103,6 +105,7 @@ def _serve_record_calls(context: Context) -> None:
     """Take the writes and reads that other nodes forward; they count against this node's limit of bytes in flight."""
     incoming = context.node.calls.records.incoming
     incoming.serve(AppendRecords, partial(append_records, context.node, context.in_flight))
+    incoming.serve(FetchRecords, partial(answer_fetch, context))
     incoming.on_backlog_change = context.in_flight.change_answers
 
 

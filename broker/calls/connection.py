@@ -10,7 +10,7 @@ from broker.calls.messages import FRAME_BYTES_MAX, Reply, Request, frame
 from broker.event_log import logger
 from kraft.peers.connection import watch_for_dead_peer
 from kraft.unsent_bytes import can_send
-from wire.frames import FrameLengthError, Frames, ReceiveBuffers
+from wire.frames import KEPT_BYTES_MIN, FrameLengthError, Frames, ReceiveBuffers
 
 Received = TypeVar("Received", bound=Request | Reply)
 
@@ -48,7 +48,9 @@ class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
 
     def buffer_updated(self, nbytes: int) -> None:
         try:
-            messages = [self._decoder.decode(bytes(one)) for one in self._frames.received(nbytes)]
+            frames = self._frames.received(nbytes)
+            # A message refers to its bytes, and a small one must not keep all that arrived with it in memory.
+            messages = [self._decoder.decode(one if len(one) >= KEPT_BYTES_MIN else bytes(one)) for one in frames]
         except (FrameLengthError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             logger().warning("message of another broker invalid", reason=str(error))
             self.close()

@@ -76,10 +76,10 @@ async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cu
     calls, third = cluster.members[1].node.calls, cluster.members[3].node.calls
     cut, relayed, log_in = {2}, [], calls._log_in
 
-    async def log_in_unless_cut(broker_id):
+    async def log_in_unless_cut(broker_id, mechanism):
         if broker_id in cut:
             raise TimeoutError
-        return await log_in(broker_id)
+        return await log_in(broker_id, mechanism=mechanism)
 
     async def relay(call):
         relayed.append(call)

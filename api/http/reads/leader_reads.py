@@ -13,17 +13,25 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
+from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
+
+from msgspec import Struct
 
 from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolation, visible_slice
-from api.http.routing.leading import Target, at_leader
+from api.http.routing.leading import Target, at_leader, stale_route_error
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
+from api.http.routing.record_link import RelayedError, current_client, may_use_link, needs_http
+from broker.access.identity import Identity  # noqa: TC001 - msgspec reads the annotations
+from broker.calls.messages import BrokerCall
+from broker.errors import OutcomeUnknownError
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
 from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32
+from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
@@ -130,6 +138,27 @@ class RecordsLeft:
             return  # there is no limit
         for batch in iterate_batches(batches.data):
             self.count = max(self.count - batch.records_at_least(batches.start_offset), 0)
+
+
+class FetchedBatches(Struct, frozen=True, array_like=True, tag=0):
+    """`Batches` on the record link."""
+
+    data: memoryview
+    start_offset: int
+    next_offset: int
+    high_watermark: int
+    log_start_offset: int
+    log_end_offset: int
+    last_stable_offset: int
+
+
+class FetchRecords(BrokerCall[FetchedBatches | RelayedError], frozen=True, array_like=True):
+    """A fetch that a node forwards over the record link; `forwarded_fetches.py` answers it."""
+
+    topic_id: UUID
+    partition: int
+    wanted: FetchQuery
+    client: Identity
 
 
 async def fetch_batches(
@@ -271,6 +300,36 @@ def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
 
 
 async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
+    if may_use_link(target.context):
+        try:
+            return await _fetch_over_link(target, leader, wanted, timeout_s)
+        except (RefusedError, OutcomeUnknownError) as error:
+            if isinstance(error, OutcomeUnknownError) or not needs_http(error):
+                raise stale_route_error(error.message) from None  # a read can be repeated after any failure
+    return await _fetch_over_http(target, leader, wanted, timeout_s)
+
+
+async def _fetch_over_link(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
+    context, topic, partition, _ = target
+    call = FetchRecords(topic.topic_id, partition, wanted, current_client())
+    found = await context.node.calls.records.call(leader, call, timeout_s=timeout_s)
+    if isinstance(found, RelayedError):
+        raise found.as_error()
+    context.in_flight.check(len(found.data), context.in_flight.answer_bytes, context.in_flight.answer_bytes_max)
+    return Batches(
+        found.data,
+        found.start_offset,
+        found.next_offset,
+        found.high_watermark,
+        found.log_start_offset,
+        found.log_end_offset,
+        leader,
+        found.last_stable_offset,
+        wanted.committed_only,
+    )
+
+
+async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
     context, topic, partition, _ = target
     request = context.forwarder.get(
         leader,

@@ -64,7 +64,7 @@ class Dispatcher:
         request.route = self._app[ROUTES].get(match_info.route)
         handler = match_info.handler
         for middleware in reversed(self._app.middlewares):
-            handler = partial(middleware, handler=handler)  # type: ignore[call-arg]  # as aiohttp calls them
+            handler = partial(middleware, handler=handler)
         path = request.rel_url.raw_path
         if request.route is not None and len(path) <= PATH_LENGTH_MAX:
             if len(self._matches) >= MATCHES_MAX:

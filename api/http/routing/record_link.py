@@ -6,8 +6,11 @@ judge otherwise than this node's: there the leader waits for newer metadata, or 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
+
+from api.http.protocol.errors import ApiError, StaleRouteError
 from broker.access.audit import REQUESTER
 from broker.access.identity import ANONYMOUS, Identity
 from broker.calls.record_links import NoLinkError
@@ -18,6 +21,25 @@ if TYPE_CHECKING:
     from wire.errors import RefusedError
 
 _NO_CLIENT: Final = Identity(ANONYMOUS, "")
+
+
+class RelayedError(Struct, frozen=True, array_like=True, tag=1):
+    """The leader's error for a read, which the node that forwarded it raises as its own."""
+
+    status: int
+    error_code: int
+    message: str
+    details: dict[str, Any]
+    is_stale_route: bool
+
+    @staticmethod
+    def of(error: ApiError) -> RelayedError:
+        is_stale_route = isinstance(error, StaleRouteError) or error.status == 404  # the topic was deleted meanwhile
+        return RelayedError(error.status, error.error_code, error.message, error.details, is_stale_route)
+
+    def as_error(self) -> ApiError:
+        kind = StaleRouteError if self.is_stale_route else ApiError
+        return kind(self.status, self.error_code, self.message, details=self.details)
 
 
 def current_client() -> Identity:

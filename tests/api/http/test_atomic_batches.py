@@ -71,8 +71,8 @@ def after(monkeypatch):
 
 @pytest.fixture
 def waits_for_older(monkeypatch):
-    for module in ("leader_calls", "atomic_batches"):
-        monkeypatch.setattr(f"api.http.atomic.{module}.STABLE_WAIT_MS", 60_000)
+    for module in ("broker.appends.transaction_calls", "api.http.atomic.atomic_batches"):
+        monkeypatch.setattr(f"{module}.STABLE_WAIT_MS", 60_000)
 
 
 def both(topic, value="x"):
