@@ -15,6 +15,7 @@ PROJECT = Path(__file__).resolve().parent.parent
 SETTINGS = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["importlinter"]
 
 VIOLATIONS = [
+    ("bundle-on-top", {"cli/__init__.py": "import kraft_bundle"}),
     ("layers", {"wire/__init__.py": "import broker"}),
     ("layers", {"metadata/__init__.py": "import kraft"}),
     ("layers", {"kraft/__init__.py": "import metadata"}),

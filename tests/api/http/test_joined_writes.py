@@ -29,7 +29,7 @@ THROUGH = pytest.mark.parametrize("node", [LEADER, OTHER])
 
 
 def may(user, operation):
-    pattern = ResourcePattern(ResourceType.TOPIC, "*", PatternType.LITERAL)
+    pattern = ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, "*")
     return Acl(pattern, AclEntry(f"User:{user}", "*", operation, Permission.ALLOW))
 
 
