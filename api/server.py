@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
 from api.exit_messages import cannot_join_quorum, cannot_listen, full_disk_message
+from api.garbage_collection import GarbageCollection
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
@@ -281,11 +282,13 @@ async def _serve(
     is_new: bool,
 ) -> int:
     process = _Process(config, tls, identity, formation, parent, systemd=systemd, announcement=announcement)
+    collection = asyncio.create_task(GarbageCollection().run())
     try:
         await process.start()
         return await process.run(is_new=is_new)
     finally:
         await process.stop()
+        collection.cancel()
 
 
 class _Process:
