@@ -17,6 +17,7 @@ from wire.compression import Compression, compress, decompress
 from wire.errors import ErrorCode, RefusedError
 from wire.records import (
     RECORDS_PER_BATCH_MAX,
+    RUN_HEADERS_MAX,
     TIMESTAMP_MAX,
     Header,
     Record,
@@ -77,7 +78,7 @@ Buffer = bytes | bytearray | memoryview
 assert _HEADER.size == HEADER_BYTES
 
 
-WHOLE_BYTES_MAX: Final = 128 * 1024
+WHOLE_BYTES_MAX: Final = 2 * RUN_HEADERS_MAX
 """More bytes of records could take too long to parse at once: a header may have only two."""
 
 
@@ -191,7 +192,10 @@ class RecordBatch:
         return self._parse(self.plain_records(), self.record_count)
 
     def record_runs(self, start_offset: int) -> Iterator[list[Record]]:
-        """As `records`, but a large batch in several lists, from the one with `start_offset` on."""
+        """As `records`, but a large batch in several lists, from the one with `start_offset` on.
+
+        Raises TooManyHeadersError when it reaches such a record.
+        """
         data, count = self.plain_records(), self.record_count
         if len(data) <= WHOLE_BYTES_MAX or not 0 <= count <= RECORDS_PER_BATCH_MAX:
             yield self._parse(data, count)

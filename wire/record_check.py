@@ -2,7 +2,7 @@
 
 Every consumer of a partition stops at a batch with invalid records. Accepted is what `wire.records` parses and Kafka's
 clients read; header names may be any bytes. Otherwise RefusedError(INVALID_RECORD), naming the record if a single one
-is invalid.
+is invalid. Of a record's headers only the first `HEADERS_CHECKED_MAX` are checked.
 
 Optimized as the parser in `wire.records`: common records inline, others field by field.
 """
@@ -18,6 +18,8 @@ from wire.records import RECORD_BYTES_MIN, TIMESTAMP_MAX, invalid, read_varint
 
 STRIDE: Final = 500
 """Records between two calls of `rest`: a third of a millisecond."""
+HEADERS_CHECKED_MAX: Final = 64
+"""Callers estimate the time of a check by its records and bytes, but a hundred compressed bytes can hold a million."""
 
 
 def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[], object] = lambda: None) -> None:
@@ -120,17 +122,21 @@ def _end_of_record(data: bytes, position: int, index: int, first_index: int) -> 
     header_count, at = read_varint(data, at)
     if header_count < 0 or header_count * 2 > end - at:
         raise _unreadable(index + first_index, f"claims {header_count} headers in {end - at} bytes")
-    for _ in range(header_count):
+    for _ in range(min(header_count, HEADERS_CHECKED_MAX)):
         at = _end_of_bytes(data, at, end, index + first_index, "header's name", size_min=0)
         at = _end_of_bytes(data, at, end, index + first_index, "header's value")
-    if at != end:
+    if at != end and header_count <= HEADERS_CHECKED_MAX:
         raise _unreadable(index + first_index, "does not end where its fields do")
     return end
 
 
 def _end_of_bytes(data: bytes, at: int, end: int, index: int, field: str, *, size_min: int = -1) -> int:
     """Check a size and that many bytes; returns their end. A size of -1 means null."""
-    size, at = read_varint(data, at)
+    size = data[at]
+    if size <= 0x7F:
+        size, at = (size >> 1) ^ -(size & 1), at + 1
+    else:
+        size, at = read_varint(data, at)
     if size < size_min or at + size > end:
         raise _unreadable(index, f"claims a {field} of {size} bytes, and has {end - at} left")
     return at + max(size, 0)

@@ -6,7 +6,7 @@ removed: an attribute bit marks it, and the base timestamp holds it. Malformed r
 RefusedError(INVALID_RECORD).
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from operator import le
 from typing import Final, NamedTuple
 
@@ -25,6 +25,7 @@ __all__ = [
     "empty_batch",
     "filtered_batch",
     "keyless_records",
+    "offsets_and_timestamps",
     "record_spans",
     "record_timestamps",
 ]
@@ -69,6 +70,28 @@ def record_timestamps(batch: RecordBatch) -> list[int]:
     """The timestamp of every record, in milliseconds; raises RefusedError(INVALID_RECORD)."""
     base_timestamp = batch.base_timestamp
     return [base_timestamp + span.timestamp_delta for span in record_spans(batch, uncompressed_records(batch))]
+
+
+def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
+    """Yield these of each record, and read nothing else of it; raises RefusedError(INVALID_RECORD)."""
+    data, position, last_delta = uncompressed_records(batch), 0, -1
+    append_time_ms = batch.max_timestamp if batch.is_log_append_time else None
+    try:
+        for _ in range(batch.record_count):
+            length, at = read_varint(data, position)
+            position = at + length
+            timestamp_delta, at = read_varint(data, at + 1, bytes_max=10)
+            offset_delta, at = read_varint(data, at)
+            timestamp_ms = batch.base_timestamp + timestamp_delta if append_time_ms is None else append_time_ms
+            is_in_order = last_delta < offset_delta <= batch.last_offset_delta
+            if not (is_in_order and at < position <= len(data) and abs(timestamp_ms) < 1 << 63):
+                raise invalid(
+                    f"the record after offset {batch.base_offset + last_delta} has a wrong length, time or offset"
+                )
+            last_delta = offset_delta
+            yield batch.base_offset + offset_delta, timestamp_ms
+    except IndexError:
+        raise invalid("the records end inside a record") from None
 
 
 def record_spans(batch: RecordBatch, data: bytes) -> list[RecordSpan]:

@@ -30,11 +30,21 @@ class Record(NamedTuple):
     headers: tuple[Header, ...]
 
 
+class TooManyHeadersError(Exception):
+    """A record has more than `RUN_HEADERS_MAX` headers."""
+
+    def __init__(self, offset_delta: int) -> None:
+        super().__init__(offset_delta)
+        self.offset_delta = offset_delta
+
+
 RECORD_BYTES_MIN: Final = 7
 # One compressed MiB can hold ten million empty records, whose objects would take gigabytes. Brokers refuse to store
 # larger batches, so every stored one can be parsed.
 RECORDS_PER_BATCH_MAX: Final = 1 << 19
 RUN_BYTES: Final = 32 * 1024
+RUN_HEADERS_MAX: Final = 1 << 15
+"""Of a record in a run: they can't be parsed in steps, and a compressed batch of some KiB can hold millions."""
 TIMESTAMP_MAX: Final = 1 << 62  # also for deltas: sums of two stay within Kafka's 64 bits
 _TABLE_SIZE: Final = 8192  # varints of at most two bytes
 _REACH_BYTES: Final = 160  # at least the 138 bytes that the inline parser may read beyond a misread record
@@ -180,10 +190,11 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
     """Cut `count` records into runs of about `RUN_BYTES` for `parse_records`; yields each with its number of records.
 
     Leaves out runs with only offset deltas below `skipped`. The last run has all bytes that remain, right or wrong.
+    Raises TooManyHeadersError after the runs before such a record.
     """
     start = position = last = taken = 0
     with suppress(IndexError):
-        while taken < count - 1:
+        while taken < count:
             last, length = position, data[position]
             position += 1
             if length > 0x7F:
@@ -191,12 +202,29 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
                 length *= 2
             position += abs(length) >> 1
             taken += 1
-            if position - start >= RUN_BYTES:
-                _, at = read_varint(data, read_varint(data, last)[1] + 1, bytes_max=10)
-                if read_varint(data, at)[0] >= skipped:
-                    yield data[start:position], taken
-                start, count, taken = position, count - taken, 0
+            if position - start < RUN_BYTES:
+                continue
+            offset_delta, headers_count = _offset_delta_and_headers_count(data, last)
+            is_refused = headers_count > RUN_HEADERS_MAX and headers_count * 2 < position - last <= len(data) - last
+            if offset_delta >= skipped and is_refused:
+                yield data[start:last], taken - 1
+                raise TooManyHeadersError(offset_delta)
+            if taken == count and not is_refused:
+                break
+            if offset_delta >= skipped:
+                yield data[start:position], taken
+            start, count, taken = position, count - taken, 0
     yield data[start:], count
+
+
+def _offset_delta_and_headers_count(data: bytes, position: int) -> tuple[int, int]:
+    """Read these fields of the record at `position`; raises IndexError at the end of `data`."""
+    _, position = read_varint(data, read_varint(data, position)[1] + 1, bytes_max=10)
+    offset_delta, position = read_varint(data, position)
+    for _ in ("key", "value"):
+        size, position = read_varint(data, position)
+        position += max(size, 0)
+    return offset_delta, read_varint(data, position)[0]
 
 
 def _check_offsets(offsets: list[int], first: int, last: int) -> None:
@@ -325,6 +353,8 @@ def _read_bytes(data: bytes, position: int, end: int, field: str) -> tuple[bytes
         last = position + 1 + (size >> 1)
         if last <= end:
             return data[position + 1 : last], last
+    elif size == _NULL[0]:
+        return None, position + 1
     length, position = read_varint(data, position)
     if length == -1:
         return None, position
@@ -344,7 +374,7 @@ def _parse_headers(data: bytes, position: int, end: int) -> tuple[Header, ...]:
         if name is None:
             raise invalid("a record's header key is null")
         value, position = _read_bytes(data, position, end, "header value")
-        headers.append((name.decode(errors=AS_JAVA), value))
+        headers.append((name.decode("utf-8", AS_JAVA), value))
     if position != end:
         raise invalid("a record does not end where its fields do")
     return tuple(headers)

@@ -33,6 +33,7 @@ from logstore.segments.batch_walk import (
     head_at,
 )
 from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch, iterate_batches
+from wire.record_filter import offsets_and_timestamps
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -291,7 +292,7 @@ def _find_in_batch(segment: Segment, head: BatchHead, timestamp_ms: int, start_o
     batch = RecordBatch(segment.read_at(head.size_bytes, head.position), 0)
     if not batch.crc_is_valid():
         raise BrokenBatchError(head.position, "the CRC does not match the bytes")
-    for record in batch.records():
-        if record.timestamp_ms >= timestamp_ms and record.offset >= start_offset:
-            return TimestampOffset(record.offset, record.timestamp_ms, head.leader_epoch)
+    for offset, record_ms in offsets_and_timestamps(batch):
+        if record_ms >= timestamp_ms and offset >= start_offset:
+            return TimestampOffset(offset, record_ms, head.leader_epoch)
     return None

@@ -10,7 +10,7 @@ from wire import compression, record_check, record_filter
 from wire.compression import Compression, compress
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 from wire.record_batch import build_batch, rebuild_batch
-from wire.record_check import check_records
+from wire.record_check import HEADERS_CHECKED_MAX, check_records
 from wire.record_filter import uncompressed_records
 from wire.records import encode_varint as number
 
@@ -151,3 +151,9 @@ def test_a_long_check_rests_now_and_then():
     rests = []
     check_records(view(build_batch([(None, b"v", (), 0)] * 1200)), rest=lambda: rests.append(1))
     assert 3 == len(rests)
+
+
+@pytest.mark.parametrize(("place", "is_refused"), [(HEADERS_CHECKED_MAX - 1, True), (HEADERS_CHECKED_MAX, False)])
+def test_only_the_first_headers_of_a_record_are_checked(place, is_refused):
+    headers = [NULL + NULL if index == place else ZERO + NULL for index in range(1000)]
+    assert is_refused == bool(checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, number(1000), *headers))))

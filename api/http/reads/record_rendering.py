@@ -2,9 +2,9 @@
 
 The formats of keys and values are `auto` (text if the bytes are valid UTF-8, otherwise base64), `string`, `json` and
 `binary`. Refuses (422, naming topic, partition and offset) `json` for a value that is not JSON, and `string` for one
-that is not UTF-8. Refuses (500) a batch whose records cannot be decoded: it may have been appended unread. Both errors
-have `next_offset`, from which to continue. They are raised only for the first record of an answer; an error further on
-ends the answer before it.
+that is not UTF-8, and any format for a record with too many headers. Refuses (500) a batch whose records cannot be
+decoded: it may have been appended unread. These errors have `next_offset`, from which to continue. They are raised only
+for the first record of an answer; an error further on ends the answer before it.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,9 +20,10 @@ from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.leader_reads import Batches
 from wire.errors import RefusedError
 from wire.record_batch import Record, RecordBatch, iterate_batches
+from wire.records import RUN_HEADERS_MAX, TooManyHeadersError
 
 TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
-ANSWER_WEIGHT_MAX: Final = 20_000
+ANSWER_WEIGHT_MAX: Final = 10_000
 """What is converted for one answer, within a few hundredths of a second."""
 VALUE_BYTES_A_WEIGHT: Final = 512
 BATCH_WEIGHT: Final = 4
@@ -248,7 +249,7 @@ def records_in(batches: Batches, *, max_records: int, allowance: Allowance | Non
                 allowance.take(taken)
                 if len(taken) < len(records):
                     return runs, following
-        except RefusedError as refused:
+        except (RefusedError, TooManyHeadersError) as refused:
             if runs:  # the next fetch starts at the damage and reports it
                 return runs, following
             raise _unreadable_batch_error(batch, refused) from None
@@ -256,7 +257,14 @@ def records_in(batches: Batches, *, max_records: int, allowance: Allowance | Non
     return runs, batches.next_offset
 
 
-def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError) -> ApiError:
+def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError | TooManyHeadersError) -> ApiError:
+    if isinstance(refused, TooManyHeadersError):
+        offset = batch.base_offset + refused.offset_delta
+        message = (
+            f"the record at offset {offset} has more than {RUN_HEADERS_MAX} headers: read on at offset {offset + 1}, or"
+            f" take the bytes with Accept: {RECORD_BATCH}"
+        )
+        return ApiError(422, SERIALIZATION, message, details={"offset": offset, "next_offset": offset + 1})
     message = (
         f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; read on at offset"
         f" {batch.next_offset}, or take the bytes with Accept: {RECORD_BATCH}"

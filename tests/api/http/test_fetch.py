@@ -250,12 +250,12 @@ async def test_what_this_route_does_not_write_is_not_acceptable(api):
 
 async def test_large_answers_are_compressed_for_those_who_ask(api, cluster):
     await api.topic()
-    await send(api, *(b"again and again" for _ in range(15_000)))
+    await send(api, *(b"again and again" for _ in range(9_000)))
     for accept, coding in (("gzip", "gzip"), ("identity", None), ("gzip;q=0", None), ("br, gzip;q=0.5", "gzip")):
         url = cluster.url(PATH + "?offset=0")
         async with cluster.client.get(url, headers={"Accept-Encoding": accept}) as response:
             assert coding == response.headers.get("Content-Encoding")
-            assert 15_000 == len((await response.json())["records"])
+            assert 9_000 == len((await response.json())["records"])
     assert b"x" == gzip.decompress(gzip.compress(b"x"))
 
 

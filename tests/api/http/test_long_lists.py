@@ -4,19 +4,23 @@ import pytest
 
 from api.http.protocol import json_guard, long_lists
 from api.http.reads import record_rendering
-from wire.record_batch import build_batch
+from wire.record_batch import Compression, build_batch
+from wire.records import RUN_HEADERS_MAX
 
 C = "/v3/clusters/-"
 RECORDS = f"{C}/topics/t/partitions/0/records"
 JSON, LINES, PACKED = "application/json", "application/x-ndjson", "application/msgpack"
+BATCHES = "application/vnd.kafka.recordbatch"
+PACKED_MAPS = b"\xdd" + (210_000).to_bytes(4) + b"\x80" * 210_000
 REFUSED = {
     "documents": (RECORDS, JSON, b"{}" * 60_000, "at most 50000"),
     "nesting": (RECORDS, JSON, b'{"value":{"type":"JSON","data":' + b"[" * 900_000, "nested too deeply"),
     "lines": (RECORDS, LINES, b"1\n" * 400_000, "at most 50000"),
     "records": ("/topics/t", JSON, b'{"records":[%b{}]}' % (b"{}," * 210_000), "200000 records and headers"),
-    "packed": (RECORDS, PACKED, b"\x81\xa7records\xdd" + (210_000).to_bytes(4) + b"\x80" * 210_000, "200000 records"),
+    "packed": (RECORDS, PACKED, b"\x81\xa7records" + PACKED_MAPS, "200000 records"),
+    "packed headers": (RECORDS, PACKED, b"\x81\xa7records\x91\x81\xa7headers" + PACKED_MAPS, "200000 records"),
     "values": (f"{C}/topics", JSON, b'{"configs":[%b1]}' % (b"1," * 210_000), "more than 200000 values"),
-    "batches": (RECORDS, "application/vnd.kafka.recordbatch", build_batch([(None, b"", (), 0)]) * 2001, "2000 record"),
+    "batches": (RECORDS, BATCHES, build_batch([(None, b"", (), 0)]) * 2001, "2000 record"),
 }
 
 
@@ -71,3 +75,23 @@ async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
         read, answers = read + [record["value"]["data"] for record in body["records"]], answers + 1
         assert len(read) == body["next_offset"]
     assert (values, True) == (read, answers > 3)
+
+
+@pytest.mark.parametrize("place", [0, 1, 2])
+async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_read(api, place):
+    await api.topic()
+    records = [(None, b"%d" % number, (), 10 + number) for number in range(3)]
+    records[place] = (None, None, [("", None)] * (RUN_HEADERS_MAX + 1), 10 + place)
+    batch = bytes(build_batch(records, compression=Compression.GZIP))
+    assert 200 == (await api("POST", RECORDS, data=batch, headers={"Content-Type": BATCHES})).status
+    read, offset = [], 0
+    for _ in range(3):
+        answer = await api.fetch(query=f"offset={offset}")
+        read += (
+            [answer.body["offset"]]
+            if answer.status == 422
+            else [one["value"]["data"] for one in answer.body["records"]]
+        )
+        offset = answer.body["next_offset"]
+    assert [number if number == place else str(number) for number in range(3)] == read
+    assert 3 == offset
