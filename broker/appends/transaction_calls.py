@@ -16,6 +16,7 @@ from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.producer import Producer
 from broker.replication.replica import ACKS_ALL, Replica
+from broker.steps import gather
 from broker.transactions.calls import REPLICAS_WAIT_MS
 from broker.transactions.transaction import TransactionPartition
 from broker.transactions.verification import Verification, check_verified
@@ -63,11 +64,9 @@ async def append_in_transaction(
     held.change(size_bytes := sum(map(len, batches.values())))
     try:
         verified = await host.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
-        return await asyncio.gather(
-            *(
-                _append(host, asked, replica, bytearray(data), verified, deadline_s=deadline_s)
-                for replica, data in batches.items()
-            )
+        return await gather(
+            _append(host, asked, replica, bytearray(data), verified, deadline_s=deadline_s)
+            for replica, data in batches.items()
         )
     finally:
         held.change(-size_bytes)

@@ -5,6 +5,7 @@ offset N commits N+1, the next offset to read.
 """
 
 import asyncio
+from collections.abc import Iterable
 from typing import Annotated, Any, Final
 from urllib.parse import quote
 
@@ -15,7 +16,7 @@ from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instance import ConsumerInstance
 from api.http.consumers.instance_settings import instance_settings
 from api.http.consumers.instances import INSTANCES
-from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, topic_by_name
+from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import PartitionField
@@ -24,8 +25,9 @@ from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator, client_host
 from api.http.routing.declared_input import parse_json_body
-from api.http.routing.paths import check_partition, path_text
+from api.http.routing.paths import path_text
 from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.steps import collect
 from metadata.access.acls import ResourceType
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
@@ -193,7 +195,8 @@ async def post_positions(request: web.Request) -> web.StreamResponse:
 
 async def _seek(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
     wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
-    instance.seek({_find_partition(received.context, one.topic, one.partition): one.offset for one in wanted})
+    partitions = await _find_partitions(received.context, wanted)
+    instance.seek({partition: one.offset for partition, one in zip(partitions, wanted, strict=True)})
     return no_content()
 
 
@@ -226,12 +229,12 @@ async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Res
         return no_content()
     offsets = {}
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
-    for one in (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets:
+    wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
+    for partition, one in zip(await _find_partitions(received.context, wanted), wanted, strict=True):
         metadata = one.metadata or ""
         if len(metadata.encode()) > metadata_bytes_max:
             raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
-        following = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
-        offsets[_find_partition(received.context, one.topic, one.partition)] = following
+        offsets[partition] = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
     await asyncio.sleep(0)  # the coordinator takes all offsets in one step
     await instance.commit(offsets)
     return no_content()
@@ -254,9 +257,10 @@ async def _show_committed(received: GroupRequest, instance: ConsumerInstance) ->
 
 async def _partitions(received: GroupRequest) -> list[TopicPartition]:
     wanted = (await parse_json_body(received.request, InstancePartitions, received.body)).partitions
-    return list(dict.fromkeys(_find_partition(received.context, one.topic, one.partition) for one in wanted))
+    return list(dict.fromkeys(await _find_partitions(received.context, wanted)))
 
 
-def _find_partition(context: Context, name: str, partition: int) -> TopicPartition:
-    topic = topic_by_name(context, name)
-    return TopicPartition(topic.name, check_partition(topic, partition))
+async def _find_partitions(
+    context: Context, wanted: Iterable[InstancePartition | InstanceOffset]
+) -> list[TopicPartition]:
+    return await collect(find_topic_partition(context, one.topic, one.partition) for one in wanted)

@@ -32,7 +32,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.group import GroupState
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.now_or_later import result_of
-from broker.steps import Pace, gather, sort
+from broker.steps import Pace, collect, gather, sort
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -158,12 +158,11 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
     pace = Pace()
     for one in wanted:
         await pace.pause_if_due()
-        topic = topic_by_name(received.context, one.topic_name)
-        partition = TopicPartition(topic.name, check_partition(topic, one.partition_id))
+        partition = find_topic_partition(received.context, one.topic_name, one.partition_id)
         if partition in offsets:
-            raise bad_request(f"offsets names partition {partition.partition} of {topic.name!r} twice: name it once")
+            raise bad_request(f"offsets names partition {one.partition_id} of {one.topic_name!r} twice: name it once")
         if len(one.metadata.encode()) > metadata_bytes_max:
-            raise bad_request(f"metadata of {topic.name}-{one.partition_id} is above {metadata_bytes_max} bytes")
+            raise bad_request(f"metadata of {one.topic_name}-{one.partition_id} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(one.offset, one.leader_epoch, one.metadata)
     await commit(received, offsets)
     return await _offsets_reply(received, {one: committed.offset for one, committed in offsets.items()})
@@ -188,6 +187,12 @@ def topic_by_name(context: Context, name: str) -> Topic:
     return topic
 
 
+def find_topic_partition(context: Context, name: str, partition: int) -> TopicPartition:
+    """Return a partition that the body names; refuses as `topic_by_name` does, and one that the topic lacks."""
+    topic = topic_by_name(context, name)
+    return TopicPartition(topic.name, check_partition(topic, partition))
+
+
 def _members_count(received: GroupRequest) -> int:
     group = received.context.node.groups.group(received.group_id)
     return 0 if group is None else len(group.members)
@@ -202,6 +207,7 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
     wanted = (await parse_json_body(received.request, GroupOffsetDeletion, received.body)).partitions
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
+    await asyncio.sleep(0)  # the coordinator takes all partitions in one step
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
     refused = first_error(await result_of(groups.delete_offsets(received.group_id, partitions, REQUESTER.get())))
@@ -219,7 +225,7 @@ async def post_reset(request: web.Request) -> web.StreamResponse:
 async def _reset(received: GroupRequest) -> web.StreamResponse:
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
-    targets = _targets(received, wanted)
+    targets = await _targets(received, wanted)
     group = received.context.node.groups.group(received.group_id)
     if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
         raise group_not_empty(received.group_id, len(group.members))  # before leaders are asked; the commit checks too
@@ -250,15 +256,14 @@ def _check_one_way(wanted: GroupOffsetReset) -> None:
         )
 
 
-def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPartition]:
+async def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPartition]:
     context = received.context
     if wanted.partitions is not None:
-        found = [
-            TopicPartition(one.topic_name, check_partition(topic_by_name(context, one.topic_name), one.partition_id))
-            for one in wanted.partitions
-        ]
+        found = await collect(
+            find_topic_partition(context, one.topic_name, one.partition_id) for one in wanted.partitions
+        )
     elif wanted.topics is not None:
-        topics = [topic_by_name(context, name) for name in dict.fromkeys(wanted.topics)]
+        topics = await collect(topic_by_name(context, name) for name in dict.fromkeys(wanted.topics))
         _check_reset_count(sum(len(topic.partitions) for topic in topics))
         found = [TopicPartition(topic.name, index) for topic in topics for index in range(len(topic.partitions))]
     else:
@@ -266,7 +271,7 @@ def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPart
         found = [one for one, _ in find_group(received).offsets if image.topic(one.topic) is not None]
         client_rights().check(ResourceType.TOPIC, [one.topic for one in found], are_named=False)
     _check_reset_count(len(found))
-    return sorted(set(found))
+    return await sort(set(found))
 
 
 def _check_reset_count(count: int) -> None:

@@ -86,9 +86,9 @@ def _is_utf8(body: bytes) -> bool:
 
 async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
     """The first half of `decode_records`; the caller must go on with `check_no_repeats`."""
-    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
-    await list_limits.check_json_records(body, pace)
-    return await _decode(decoder, body, pace)
+    body = body.removeprefix(BYTE_ORDER_MARK)
+    await list_limits.check_json_records(body)
+    return await _decode(decoder, body, Pace())
 
 
 async def check_no_repeats(
@@ -202,8 +202,8 @@ def is_one_document(body: bytes) -> bool:
 
 async def decode_msgpack(decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
     """Decode records in MessagePack."""
+    await list_limits.check_packed_records(body)
     pace = Pace()
-    await list_limits.check_packed_records(body, pace)
     try:
         value = decoder.decode(body)
     except msgspec.ValidationError as error:

@@ -3,14 +3,14 @@
 The limits are far above those of single lists, which the routes check afterwards with a better message.
 """
 
+import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import ContextVar
 from itertools import count
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
-from msgspec import Raw, Struct
+from msgspec import Meta, Raw, Struct
 
 from api.http.protocol.errors import BATCH, ApiError, bad_request
 from api.http.protocol.json_outline import without_strings
@@ -23,6 +23,8 @@ HEADERS_MAX: Final = 10_000
 """The most headers of one record."""
 _PACKED_LISTS: Final = frozenset({*range(0x80, 0xA0), *range(0xDC, 0xE0)})
 """The first bytes of MessagePack's maps and arrays."""
+_AT_MOST: Final = Meta(max_length=RECORDS_AND_HEADERS_MAX)
+"""A list in MessagePack begins with its length, for which the decoder would reserve memory."""
 
 _items: Final[ContextVar["count[int]"]] = ContextVar("items")
 
@@ -45,6 +47,7 @@ class _Item(Struct, gc=False):
 
 
 class _PackedRecord(_Item, gc=False):
+    headers: Annotated[list[_Item], _AT_MOST] | None = None
     key: Raw = Raw(b"\xc0")
     value: Raw = Raw(b"\xc0")
 
@@ -55,7 +58,7 @@ class _PackedRecord(_Item, gc=False):
 
 
 class _PackedRecords(Struct, gc=False):
-    records: list[_PackedRecord]
+    records: Annotated[list[_PackedRecord], _AT_MOST]
 
 
 _decode_json: Final = msgspec.json.Decoder(_Item).decode
@@ -79,21 +82,23 @@ async def check_values(body: bytes, pace: Pace) -> None:
         await pace.pause_if_due()
 
 
-async def check_json_records(body: bytes, pace: Pace) -> None:
+async def check_json_records(body: bytes) -> None:
     """Refuse (422) JSON with more than `RECORDS_AND_HEADERS_MAX` records and headers."""
     if len(body) > 3 * RECORDS_AND_HEADERS_MAX and body.count(b"{") > RECORDS_AND_HEADERS_MAX:
-        await _count_items(_decode_json, body, pace)
+        await asyncio.to_thread(_count_items, _decode_json, body)
 
 
-async def check_packed_records(body: bytes, pace: Pace) -> None:
+async def check_packed_records(body: bytes) -> None:
     """As `check_json_records`, for MessagePack; also refuses (400) keys and values that are lists."""
     if len(body) > RECORDS_AND_HEADERS_MAX:
-        await _count_items(_decode_packed, body, pace)
+        await asyncio.to_thread(_count_items, _decode_packed, body)
 
 
-async def _count_items(decode: Callable[[bytes], object], body: bytes, pace: Pace) -> None:
-    await pace.pause_if_due()
+def _count_items(decode: Callable[[bytes], object], body: bytes) -> None:
+    """For a thread: the decoder calls Python for each item, where the interpreter can switch to the event loop."""
     _items.set(count())
-    with suppress(msgspec.DecodeError, ValueError, RecursionError):  # the real decoder gets no further, and explains
+    try:
         decode(body)
-    await pace.pause_if_due()
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:  # the real decoder gets no further, and explains
+        if f"length <= {RECORDS_AND_HEADERS_MAX}" in str(error):
+            raise too_many_records_error() from None

@@ -61,7 +61,7 @@ class PackedRecord(_Record, gc=False, forbid_unknown_fields=True, kw_only=True):
     @property
     def named_partition(self) -> int | None:
         """The partition, under v3's name or v2's."""
-        return named_partitions([self])[0] if self.partition_id is None else self.partition_id
+        return self.partition if self.partition_id is None and self.partition is not UNSET else self.partition_id
 
 
 class PackedRecords(Struct, gc=False, forbid_unknown_fields=True):
