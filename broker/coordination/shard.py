@@ -26,10 +26,11 @@ from broker.now_or_later import NowOrLater
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
+from logstore.append_rules import CheckedBatches
 from logstore.log_answers import DamagedRangeError
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
-from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, iterate_batches
+from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, check_batches, iterate_batches
 
 READ_BYTES: Final = 16 * 1024
 """How much of the log is loaded before other tasks run: some milliseconds of work if the batches are small."""
@@ -296,7 +297,9 @@ class Shard(ABC, Generic[Core]):
             buffer += _build_batch(batch, write.producer)
         if write.producer is not None:
             return self.replica.append_offsets(buffer).last_offset
-        return self.replica.append_now(buffer, acks=ACKS_ALL).last_offset
+        batches = check_batches(buffer, max_batch_bytes=self.replica.log.config.max_message_bytes)
+        checked = CheckedBatches(batches, None)  # every record has a key and this broker's time: none need be parsed
+        return self.replica.append_now(buffer, acks=ACKS_ALL, checked=checked).last_offset
 
     def _wait(self, appended: _PendingWrite, timeout_ms: float) -> None:
         def complete(completion: Completion) -> None:

@@ -7,6 +7,7 @@ OffsetCommitValue, GroupMetadataKey, GroupMetadataValue of Kafka's coordinator. 
 keys (Kafka's newer kinds of groups) are skipped.
 """
 
+import struct
 from typing import Annotated, ClassVar, Final, NamedTuple
 
 from broker.coordination.effects import LogRecord
@@ -20,6 +21,11 @@ GROUP_KEY_VERSION: Final = 2
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
 GROUP_VALUE_VERSION: Final = 3
+_VERSION_AND_LENGTH: Final = struct.Struct(">hh")
+_LENGTH: Final = struct.Struct(">h")
+_PARTITION: Final = struct.Struct(">i")
+_VALUE_START: Final = struct.Struct(">hqih")
+_TIMESTAMP: Final = struct.Struct(">q")
 
 
 class OffsetCommitKey(Message, frozen=True):
@@ -86,20 +92,22 @@ class GroupRecord(NamedTuple):
 
 
 def offset_record(group_id: str, partition: TopicPartition, committed: CommittedOffset | None) -> LogRecord:
-    """The log record for a committed offset; None deletes it."""
-    key = encode_versioned(OffsetCommitKey(group_id, partition.topic, partition.partition), OFFSET_KEY_VERSION)
+    """The log record for a committed offset; None deletes it.
+
+    A commit of 10,000 offsets is encoded in one step, so the usual versions are written without the codec.
+    """
+    group, topic = group_id.encode(), partition.topic.encode()
+    start = _VERSION_AND_LENGTH.pack(OFFSET_KEY_VERSION, len(group))
+    key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:
         return LogRecord(key, None)
-    expires_at_ms = committed.expire_timestamp_ms
-    value = OffsetCommitValue(
-        committed.offset,
-        committed.leader_epoch,
-        committed.metadata,
-        committed.commit_timestamp_ms,
-        -1 if expires_at_ms is None else expires_at_ms,
-    )
-    version = OFFSET_VALUE_VERSION if expires_at_ms is None else OFFSET_VALUE_VERSION_WITH_EXPIRY
-    return LogRecord(key, encode_versioned(value, version))
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms = committed
+    if expires_at_ms is not None:
+        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, expires_at_ms)
+        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_EXPIRY))
+    text = metadata.encode()
+    start = _VALUE_START.pack(OFFSET_VALUE_VERSION, offset, leader_epoch, len(text))
+    return LogRecord(key, start + text + _TIMESTAMP.pack(committed_at_ms))
 
 
 def group_record(group_id: str, value: GroupMetadataValue | None) -> LogRecord:

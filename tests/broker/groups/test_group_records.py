@@ -34,6 +34,11 @@ def test_offsets_are_written_in_version_3():
     assert OffsetRecord("g", T3, COMMITTED) == read_record(OFFSET_KEY, OFFSET_VALUE_3)
 
 
+def test_lengths_of_names_and_metadata_are_in_bytes():
+    partition, committed = TopicPartition("thème", 2**31 - 1), CommittedOffset(2**63 - 1, -1, "grüße", -1)
+    assert OffsetRecord("群", partition, committed) == read_record(*offset_record("群", partition, committed))
+
+
 def test_offsets_with_their_own_retention_are_written_in_version_1():
     expiring = CommittedOffset(42, -1, "note", 1000, 2000)
     assert (OFFSET_KEY, OFFSET_VALUE_1) == offset_record("g", T3, expiring)

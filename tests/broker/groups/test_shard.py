@@ -16,6 +16,7 @@ from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartiti
 from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
+from logstore.log_config import LogConfig
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.record_batch import build_batch, iterate_batches, stamp
@@ -38,9 +39,9 @@ class LogInMemory:
         self.high_watermark = 0
         self.batches: list[bytearray] = []
         self.refuses: ErrorCode | None = None
-        self.log = SimpleNamespace(log_end_offset=0)
+        self.log = SimpleNamespace(log_end_offset=0, config=LogConfig())
 
-    def append_now(self, buffer: bytearray, *, acks: int) -> AppendResult:
+    def append_now(self, buffer: bytearray, *, acks: int, **_: object) -> AppendResult:
         assert acks == -1
         if self.refuses is not None:
             raise RefusedError(self.refuses, "refused")
