@@ -45,7 +45,8 @@ class AclRules:
         key = (principal, host, operation, resource_type, name)
         is_allowed = self._decisions.get(key)
         if is_allowed is None:
-            is_allowed = self.decide(principal, host, operation, resource_type, name).is_allowed
+            allowing, denying = self._applying(principal, host, operation, resource_type, name)
+            is_allowed = not denying and (bool(allowing) or self._is_open(resource_type, name))
             self._keep(key, is_allowed=is_allowed)
         return is_allowed
 
@@ -62,9 +63,24 @@ class AclRules:
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
     ) -> Decision:
         """As `allows`, with the reason."""
+        allowing, denying = self._applying(principal, host, operation, resource_type, name)
+        if denying:
+            return Decision(is_allowed=False, acl=min(denying))
+        if allowing:
+            return Decision(is_allowed=True, acl=min(allowing))
+        return Decision(is_allowed=self._is_open(resource_type, name))
+
+    def _is_open(self, resource_type: ResourceType, name: str) -> bool:
+        return self._allow_if_no_acl and not self.acls.matching(resource_type, name)
+
+    def _applying(
+        self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
+    ) -> tuple[list[Acl], list[Acl]]:
+        """The ACLs that allow it, and those that deny it."""
         host = canonical_host(host)
         allowed_by = ALLOWED_BY[operation]
-        allowing, denying = list[Acl](), list[Acl]()
+        allowing: list[Acl] = []
+        denying: list[Acl] = []
         for acls in self.acls.matching(resource_type, name, principal) + self.acls.matching(
             resource_type, name, ANY_PRINCIPAL
         ):
@@ -75,11 +91,7 @@ class AclRules:
                         allowing.append(acl)
                 elif entry.operation in (operation, Operation.ALL) and _is_from(entry.host, host):
                     denying.append(acl)
-        if denying:
-            return Decision(is_allowed=False, acl=min(denying))
-        if allowing:
-            return Decision(is_allowed=True, acl=min(allowing))
-        return Decision(is_allowed=self._allow_if_no_acl and not self.acls.matching(resource_type, name))
+        return allowing, denying
 
     def _decide_on_any(self, principal: str, host: str, operation: Operation, resource_type: ResourceType) -> bool:
         if self.allows(principal, host, operation, resource_type, _UNNAMED):

@@ -164,13 +164,18 @@ def _spread_replicas(
         first_partition=first_partition,
         absent=sorted(context.image.brokers.keys() - set(context.usable_brokers)),
     )
-    return tuple(_new_assignment(replicas, context) for replicas in placed)
+    return _new_assignments(placed, context)
 
 
 def _random_start_and_shift(context: DecisionContext) -> tuple[int, int]:
     """The random arguments of `spread`, from the bits of the new id."""
     brokers = len(context.usable_brokers)
     return context.new_id.int % brokers, (context.new_id.int >> 64) % brokers
+
+
+def _new_assignments(placed: Sequence[tuple[int, ...]], context: DecisionContext) -> tuple[PartitionAssignment, ...]:
+    assignments = {replicas: _new_assignment(replicas, context) for replicas in set(placed)}
+    return tuple(assignments[replicas] for replicas in placed)
 
 
 def _new_assignment(replicas: tuple[int, ...], context: DecisionContext) -> PartitionAssignment:
@@ -234,13 +239,14 @@ def _requested_assignments(
             f"{context.policy.max_partitions_count}",
         )
     factor = len(assignments[0]) if factor is None else factor
-    for partition, replicas in enumerate(assignments, start=first_partition):
+    for replicas in dict.fromkeys(assignments):
         problem = _assignment_problem(replicas, factor, context)
         if problem is not None:
+            partition = first_partition + assignments.index(replicas)
             raise RefusedError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"replicas_assignments of partition {partition}: {problem}"
             )
-    return tuple(_new_assignment(replicas, context) for replicas in assignments)
+    return _new_assignments(assignments, context)
 
 
 def _assignment_problem(replicas: tuple[int, ...], factor: int, context: DecisionContext) -> str | None:

@@ -5,6 +5,7 @@ on as many racks as possible, and within that on as many machines as possible.
 """
 
 from collections.abc import Iterable, Sequence
+from functools import cache
 
 from metadata.locations import Locations, Spread, spread_of
 
@@ -31,18 +32,25 @@ def spread(
     widest = spread_of(broker_ids, locations)
     turn = widest.racks if widest.racks > 1 else widest.machines
     order = in_turns(broker_ids, locations)
-    placed = []
-    for partition in range(first_partition, first_partition + partitions):
-        first = (partition + start) % count
-        distance = (shift + partition // count) * turn
+
+    @cache  # the choices repeat, so that thousands of partitions take little time
+    def replicas_of(first: int, distance: int, first_absent: int) -> tuple[int, ...]:
         replicas = [order[first]]
         others = [order[(first + _step(distance + j, count)) % count] for j in range(count - 1)]
         _add(replicas, others, min(replication_factor, count), locations, widest)
         if replication_factor > count:
-            others = [absent[(partition + j) % len(absent)] for j in range(len(absent))]
+            others = [absent[(first_absent + j) % len(absent)] for j in range(len(absent))]
             _add(replicas, others, replication_factor, locations, spread_of((*replicas, *others), locations))
-        placed.append(tuple(replicas))
-    return placed
+        return tuple(replicas)
+
+    return [
+        replicas_of(
+            (partition + start) % count,
+            (shift + partition // count) * turn % max(1, count - 1),
+            partition % max(1, len(absent)),
+        )
+        for partition in range(first_partition, first_partition + partitions)
+    ]
 
 
 def in_turns(broker_ids: Iterable[int], locations: Locations) -> list[int]:
