@@ -78,6 +78,12 @@ class _Checkpoint:
             # the topic was deleted, with its folder
 
 
+def _flush_indexes(log: PartitionLog) -> None:
+    if log.recovery_point != log.checkpointed_point:
+        log.flush_indexes()
+        log.checkpointed_point = log.recovery_point
+
+
 class CheckpointWriter:
     """Used on the owner's thread."""
 
@@ -128,6 +134,15 @@ class CheckpointWriter:
         if checkpoint.files or checkpoint.snapshots:
             self._running = checkpoint
             checkpoint.job = self._submit(partial(self._run, checkpoint))
+
+    def prepare(self, keys: Iterable[PartitionKey]) -> None:
+        """Do the costly part of the next checkpoint for these logs, if they still exist."""
+        try:
+            for key in keys:
+                if (log := self._logs.get(key)) is not None:
+                    _flush_indexes(log)
+        except OSError as error:
+            self._disk.fail(error)
 
     def _run(self, checkpoint: _Checkpoint) -> None:
         checkpoint.write()
@@ -191,9 +206,7 @@ class CheckpointWriter:
                 files[f"{log.folder}/{LEADER_EPOCHS_FILE}"] = log.leader_epochs.render()
             if not log.producers.is_unused:
                 self._capture_snapshots(checkpoint, log)
-            if log.recovery_point != log.checkpointed_point:
-                log.flush_indexes()
-                log.checkpointed_point = log.recovery_point
+            _flush_indexes(log)
             if log.has_cleaner_line:
                 checkpoint.compacted_logs.append((log, log.recovery_point))
             lines.append(log.checkpoint_lines())

@@ -7,7 +7,7 @@ restart scans little. A directory that another process uses is refused with KAFK
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -415,6 +415,11 @@ class LogDirectory:
         """Delete a partition folder of the cut tails before its time, in the background."""
         if not self.is_offline:
             self._flusher.submit(partial(remove_folder, self._storage, folder))
+
+    def prepare_checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
+        """Flush the indexes of these logs, so that the next checkpoint of very many logs takes less time."""
+        if not self.is_offline:
+            self._checkpoints.prepare(keys)
 
     def checkpoint(self) -> None:
         """Write all checkpoints in the background; call it every few seconds."""

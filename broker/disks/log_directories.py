@@ -20,6 +20,7 @@ from broker.disks.proofs import Proofs
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.metrics import Histogram
+from broker.steps import runs
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
@@ -35,6 +36,7 @@ PARALLEL_SYNCS: Final = 2
 """Per directory. More would not be faster, since a file system's journal commits for all at once, and each costs a
 thread switch: 4 take a fifth more CPU for a replicated GB than 2."""
 TICK_S: Final = 1.0
+CHECKPOINTED_AT_ONCE: Final = 200
 MEASURING_SHARE: Final = 0.005
 """The share of the loop's time that measuring what is set aside may take."""
 
@@ -214,7 +216,7 @@ class LogDirectories:
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
                 checkpoint_ms = now_ms
                 for directory in self._directories:
-                    directory.checkpoint()
+                    await _checkpoint_in_steps(directory)
             if now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
                 self.run_retention()
@@ -371,6 +373,14 @@ class LogDirectories:
     def _on_failure(self, path: str, error: OSError) -> None:
         self._log.error("log directory offline", path=path, error=str(error))
         self._on_offline([key for key, home in self._homes.items() if home.path == path])
+
+
+async def _checkpoint_in_steps(directory: LogDirectory) -> None:
+    if len(directory.logs) > CHECKPOINTED_AT_ONCE:
+        for keys in runs(list(directory.logs), CHECKPOINTED_AT_ONCE):
+            directory.prepare_checkpoint(keys)
+            await asyncio.sleep(0)
+    directory.checkpoint()
 
 
 def _offline_reason(directory: LogDirectory) -> str:

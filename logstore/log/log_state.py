@@ -41,6 +41,7 @@ class LogState:
     """The state of a log; `PartitionLog` is its only subclass."""
 
     __slots__ = (
+        "_checkpoint_name",
         "_flusher",
         "_leader_epochs",
         "_unsynced",
@@ -117,6 +118,7 @@ class LogState:
         """Called with the base offset of a batch whose leader epoch was repaired."""
         self.positions: dict[int, tuple[int, int]] | None = None
         self.checkpointed_point: RecoveryPoint | None = recovery_point
+        self._checkpoint_name = f"{uuid_to_text(topic_id)} {partition}"
         self._flusher = flusher
         self._leader_epochs: LeaderEpochs | None = None
         self._unsynced: list[Segment] = []
@@ -350,8 +352,7 @@ class LogState:
 
         The first one ends with a 1 if the log has transactions. The last one is empty if the log was never compacted.
         """
-        name = f"{uuid_to_text(self.topic_id)} {self.partition}"
-        point = self.recovery_point
+        name, point = self._checkpoint_name, self.recovery_point
         producers = f"{self.producers.end_offset}{' 1' if self.producers.has_transactions else ''}"
         return (
             f"{name} {point.offset} {point.segment_base_offset} {point.position} {producers}",

@@ -16,7 +16,7 @@ from logstore.files.partition_folder import folder_name, parse_folder_name
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig, TimestampType
 from logstore.log_directory import LogDirectory
-from logstore.storage import PosixStorage
+from logstore.storage import PosixStorage, read_whole_file
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
@@ -143,6 +143,23 @@ def test_offsets_survive_a_restart_as_checkpointed():
     storage.kill()
     log = Owner(storage).open().directory.logs[TOPIC_ID, 0]
     assert (3, 7, 10) == (log.log_start_offset, log.high_watermark, log.log_end_offset)
+
+
+def test_a_prepared_checkpoint_has_the_indexes_of_what_was_appended_since():
+    def index_after(*, prepares):
+        storage = SimulatedStorage()
+        owner = Owner(storage).open()
+        for step in range(2):
+            for _ in range(3):
+                append(owner.log(), [b"x" * 5000])
+            owner.settle()
+            if prepares and step == 0:
+                owner.directory.prepare_checkpoint([(TOPIC_ID, 0), (TOPIC_ID, 99)])
+        owner.directory.checkpoint()
+        owner.settle()
+        return read_whole_file(storage, f"{owner.log().folder}/{0:020}.index")
+
+    assert index_after(prepares=False) == index_after(prepares=True) != b""
 
 
 def test_a_checkpoint_that_changes_nothing_writes_nothing():
