@@ -37,6 +37,7 @@ from wire.errors import ErrorCode, RefusedError
 
 SLICE_S = 0.005
 RETRY_S = 5.0
+DELETED_AT_ONCE = 100
 
 MakeReplica = Callable[[PartitionLog], Replica]
 
@@ -84,6 +85,8 @@ class Reconciler:
         self._on_failed_replica = on_failed_replica
         self._on_damage = on_damage
         self._due: dict[tuple[UUID, int], None] = {}
+        self._ending: dict[tuple[UUID, int], Replica] = {}
+        """Replicas of deleted topics that still have a role. They are due too, and end before any other work."""
         self._slice: asyncio.Handle | None = None
         self._refused: set[tuple[UUID, int]] = set()
         self._next_try: asyncio.Handle | None = None
@@ -117,6 +120,8 @@ class Reconciler:
         """Lead nothing while this process has no broker epoch."""
         self._broker_epoch = None
         self.resign(self.replicas)
+        for key in list(self._ending):
+            self._end_replica(key)
 
     def close(self) -> None:
         """Stop: create and lead nothing more."""
@@ -165,9 +170,7 @@ class Reconciler:
             self.unregistered()  # S21: a replica that a recovery takes away is not deleted
         if self._broker_epoch is None:
             return  # `on_registered` reconciles everything
-        for topic_id, topic in delta.deleted_topics.items():
-            for partition in range(len(topic.partitions)):
-                self._delete(topic_id, partition)
+        self._delete_topics(delta.deleted_topics)
         for topic_id in delta.changed_configs:
             self._configure(image.topics[topic_id])
         if delta.broker_configs_changed:
@@ -238,6 +241,8 @@ class Reconciler:
         """Reconcile due partitions for one time slice."""
         self._slice = None
         until_s = self._loop.time() + SLICE_S
+        while self._ending and self._loop.time() < until_s:
+            self._end_replica(next(reversed(self._ending)))
         while self._due and self._loop.time() < until_s:
             topic_id, partition = next(iter(self._due))
             del self._due[topic_id, partition]
@@ -263,6 +268,8 @@ class Reconciler:
 
     def _reconcile(self, topic_id: UUID, partition: int) -> None:
         topic = self._image.topics.get(topic_id)
+        if topic is None and self._broker_epoch is not None:
+            self._delete(topic_id, partition)
         if topic is None or partition >= len(topic.partitions) or self._broker_epoch is None:
             return
         state = topic.partitions[partition]
@@ -368,14 +375,14 @@ class Reconciler:
 
     def _configure(self, topic: Topic) -> None:
         config = self._config_of(topic)
-        for partition in range(len(topic.partitions)):
-            replica = self.replicas.get((topic.topic_id, partition))
-            if replica is not None:
-                log, was_relaxed = replica.log, replica.log.config.flush_messages > 1
-                log.config = config
-                if was_relaxed and config.flush_messages <= 1 and log.synced_end_offset < log.log_end_offset:
-                    log.sync_again()  # unsynced records no longer count as durable (S2)
-                self.reconcile_soon([replica.key])  # min.insync.replicas decides when the high watermark moves
+        keys = [key for index in range(len(topic.partitions)) if (key := (topic.topic_id, index)) in self.replicas]
+        for key in keys:
+            log = self.replicas[key].log
+            was_relaxed = log.config.flush_messages > 1
+            log.config = config
+            if was_relaxed and config.flush_messages <= 1 and log.synced_end_offset < log.log_end_offset:
+                log.sync_again()  # unsynced records no longer count as durable (S2)
+        self.reconcile_soon(keys)  # min.insync.replicas decides when the high watermark moves
 
     def config_of(self, topic_id: UUID, _topic_name: str) -> LogConfig:
         """The topic's settings by the image; the broker's defaults for an unknown topic."""
@@ -385,15 +392,26 @@ class Reconciler:
     def _config_of(self, topic: Topic) -> LogConfig:
         return LogConfig.from_topic_configs(topic.configs, self._log_defaults)
 
+    def _delete_topics(self, topics: Mapping[UUID, Topic]) -> None:
+        """Delete the first replicas now. No request finds the others any more, and they end in the next turns."""
+        keys = [(topic_id, index) for topic_id, topic in topics.items() for index in range(len(topic.partitions))]
+        for key in keys[:DELETED_AT_ONCE]:
+            self._delete(*key)
+        later = keys[DELETED_AT_ONCE:]
+        self._ending.update((key, replica) for key in later if (replica := self.replicas.pop(key, None)) is not None)
+        self.reconcile_soon(later)
+
+    def _end_replica(self, key: tuple[UUID, int]) -> None:
+        self._fetchers.unfollow(key)
+        if (replica := self.replicas.pop(key, None) or self._ending.pop(key, None)) is not None:
+            replica.abandon()
+        self.comparisons.cancel(key)
+        self._kept_copies.forget(key)
+        self._compared_epochs.pop(key, None)
+
     def _delete(self, topic_id: UUID, partition: int) -> None:
         self._due.pop((topic_id, partition), None)
-        self._fetchers.unfollow((topic_id, partition))
-        replica = self.replicas.pop((topic_id, partition), None)
-        if replica is not None:
-            replica.abandon()
-        self.comparisons.cancel((topic_id, partition))
-        self._kept_copies.forget((topic_id, partition))
-        self._compared_epochs.pop((topic_id, partition), None)
+        self._end_replica((topic_id, partition))
         try:
             if self._proofs.verdict_on((topic_id, partition)) is Verdict.FITS:
                 self._directories.delete(topic_id, partition)

@@ -31,7 +31,7 @@ T = TypeVar("T")
 TopicKey = UUID | str
 """The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
 READ_ALL_S: Final = 5.0
-READ_AT_ONCE: Final = 1_000
+READ_AT_ONCE: Final = 250
 READ_AGAIN_S: Final = 0.005
 """Delay between reads of a fetch that waits longer than this for many bytes, since each reads all records again."""
 

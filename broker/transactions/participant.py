@@ -6,6 +6,7 @@ of a leader pass through here, so that verifications in flight notice them.
 
 import asyncio
 from collections.abc import Callable, Iterable
+from typing import Final
 from weakref import WeakValueDictionary
 
 from broker.calls.broker_calls import BrokerCalls
@@ -17,6 +18,7 @@ from broker.now_or_later import NowOrLater, result_of
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
 from broker.replication.replica import Replica
+from broker.steps import runs
 from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPartition, WriteMarkers
 from broker.transactions.first_sequences import FirstSequences
 from broker.transactions.host import RETRIABLE, TransactionHost
@@ -25,6 +27,8 @@ from broker.transactions.verification import Guard, Verification, check_verified
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
+
+MARKERS_AT_ONCE: Final = 100
 
 
 class Participant:
@@ -109,9 +113,13 @@ class Participant:
     # ---- markers
 
     async def write_markers(self, asked: WriteMarkers) -> list[int]:
-        """Append the markers at once and wait until they are committed; a leader epoch of -1 is not checked."""
+        """Append all markers, then wait until they are committed; a leader epoch of -1 is not checked."""
         check_transactions(self._context.image())
-        outcomes = [self._write_marker(asked, partition) for partition in asked.partitions]
+        outcomes: list[ErrorCode | asyncio.Future[ErrorCode]] = []
+        for partitions in runs(asked.partitions, MARKERS_AT_ONCE):
+            if outcomes:
+                await asyncio.sleep(0)
+            outcomes += [self._write_marker(asked, partition) for partition in partitions]
         return [await result_of(outcome) for outcome in outcomes]
 
     def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> NowOrLater[ErrorCode]:

@@ -176,3 +176,14 @@ async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tm
         assert "nothing" == await Steps(other, "t").search()
         follower = clients[cluster.leader(topic).node.broker_id % 3 + 1]
         assert "0 NOT_LEADER_OR_FOLLOWER" == await Steps(follower, "t").marker()
+
+
+async def test_markers_that_are_written_in_steps_reach_every_partition(client, monkeypatch):
+    monkeypatch.setattr("broker.transactions.participant.MARKERS_AT_ONCE", 1)
+    steps = await prepared(client)
+    await steps.init()
+    for partition in range(2):
+        await steps.produce(12, to=partition)
+    await steps.commit(5)
+    await steps.describe(until="CompleteCommit")
+    assert ["stable 2 of 2, aborted nothing"] * 2 == [await steps.read(to=partition) for partition in range(2)]
