@@ -6,6 +6,7 @@ from typing import Final
 from api.kafka.admin.describe_topic_partitions import OnePage
 from api.kafka.lists.in_parts import InParts
 from api.kafka.lists.list_rule import AtMost, ListRule
+from api.kafka.metadata import CreatingAtFirst
 from wire.messages import ApiKey
 
 CHANGES_MAX: Final = 10_000
@@ -16,11 +17,13 @@ PARTITIONS: Final = "topics.partitions"
 INDEXES: Final = "topics.partition_indexes"
 
 LIST_RULES: Final[Mapping[ApiKey, ListRule]] = {
-    ApiKey.PRODUCE: InParts({"topic_data.partition_data": "responses.partition_responses"}, waits_together=True),
+    ApiKey.PRODUCE: InParts(
+        {"topic_data.partition_data": "responses.partition_responses"}, part_entries=100, waits_together=True
+    ),
     ApiKey.FETCH: ListRule(at_once=4_000),
     ApiKey.LIST_OFFSETS: InParts({PARTITIONS: PARTITIONS}, at_once=250, part_entries=100),
     ApiKey.OFFSET_FOR_LEADER_EPOCH: InParts({PARTITIONS: PARTITIONS}),
-    ApiKey.METADATA: InParts({"topics": "topics"}, at_once=250, drops_repeats=True),
+    ApiKey.METADATA: CreatingAtFirst(),
     ApiKey.DESCRIBE_TOPIC_PARTITIONS: OnePage(),
     ApiKey.DESCRIBE_PRODUCERS: InParts({INDEXES: PARTITIONS}, at_once=2, drops_repeats=True),
     ApiKey.DESCRIBE_CONFIGS: InParts({"resources": "results"}, at_once=20, part_entries=20, drops_repeats=True),

@@ -10,12 +10,17 @@ A missing topic is created if `auto.create.topics.enable` and the request allow 
 """
 
 import asyncio
+import math
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final
+from typing import Any, Final
+
+from msgspec import structs
 
 from api.kafka.context import Caller, KafkaNode
 from api.kafka.flow.mutation_quota import MutationQuota
 from api.kafka.leaders import reachable_leader
+from api.kafka.lists.in_parts import InParts
+from api.kafka.lists.list_rule import Answer, Handler
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
@@ -35,9 +40,11 @@ from wire.messages.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from wire.schema import NO_UUID
+from wire.schema import NO_UUID, Message
 
 IDS_SINCE: Final = 12
+CREATING_S: Final = 1.0
+"""For so long a long request creates topics; it reports further ones as unknown, and its client asks again."""
 
 Failures = Mapping[str, ErrorCode]
 
@@ -53,6 +60,27 @@ def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> N
         if missing:
             return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))
     return begin(_answer(caller, header.api_version, request, {}))
+
+
+class CreatingAtFirst(InParts):
+    """Only the first parts with missing topics create them: all could take minutes, longer than a client waits."""
+
+    def __init__(self) -> None:
+        super().__init__({"topics": "topics"}, at_once=250, drops_repeats=True)
+
+    async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
+        loop, node = asyncio.get_running_loop(), caller.listener.context.node
+        deadline_s = math.inf
+
+        def handle_part(_caller: Caller, _header: RequestHeader, part: MetadataRequest) -> Answer:
+            nonlocal deadline_s
+            if loop.time() > deadline_s:
+                part = structs.replace(part, allow_auto_topic_creation=False)
+            elif any(topic.name not in node.image.topic_ids for topic in part.topics or ()):
+                deadline_s = min(deadline_s, loop.time() + CREATING_S)
+            return handle(caller, header, part)
+
+        return await super().answer(handle_part, caller, header, request)
 
 
 async def _create_missing(

@@ -161,10 +161,19 @@ class OutgoingAnswers:
                 continue
             self.queued_bytes -= len(queue.popleft())
             self._sent_of_first = 0
-            self._transport.write(memoryview(first)[start:] if start else first)
+            self._transport.write(self._with_following(memoryview(first)[start:] if start else first))
         self._note()
         if self._is_closing and not queue:
             self._end()
+
+    def _with_following(self, first: Buffer) -> Buffer:
+        """Fill a piece from the queue: an answer may have two buffers for each partition, and a write is slow."""
+        queue, parts, size_bytes = self._queue, [first], len(first)
+        while queue and size_bytes + len(queue[0]) <= PIECE_BYTES:
+            parts.append(queue.popleft())
+            size_bytes += len(parts[-1])
+        self.queued_bytes -= size_bytes - len(first)
+        return first if len(parts) == 1 else b"".join(parts)
 
     def _end(self) -> None:
         """Close the transport. Over TLS this may never end if the client closed its side while requests were unread."""

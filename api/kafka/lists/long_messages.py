@@ -18,7 +18,8 @@ from wire.connection import DecodeError, RequestFrame, RequestHeader, frame_answ
 from wire.entry_counts import has_more_entries
 from wire.schema import Buffer, Message
 
-ENTRIES_MAX: Final = 100_000
+ENTRIES_MAX: Final = 50_000
+"""Enough to move 10,000 topics, each with a partition of three replicas."""
 ENCODED_AT_ONCE: Final = 2_000
 
 

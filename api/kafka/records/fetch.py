@@ -48,7 +48,7 @@ REPLICA_EPOCH_SINCE: Final = 15
 READ_COMMITTED: Final = 1
 AT_ONCE: Final = 2_000
 """A request or an answer with more partitions than this is handled in steps."""
-SESSION_PARTITIONS_MAX: Final = 100_000
+SESSION_PARTITIONS_MAX: Final = 50_000
 """The most partitions of a session, as of one request. Without it, each request could make a session grow."""
 NO_DIVERGENCE: Final = EpochEndOffset()
 
@@ -149,6 +149,7 @@ class _Fetch:
             for some in runs(topic.partitions, AT_ONCE):
                 self.add_partitions([FetchTopic(topic.topic, topic.topic_id, some)])
                 await pace.pause_if_due()
+            await pace.pause_if_due()
         self.open_session()
         await pace.pause_if_due()
         if self.fetched.follower is None and self._caller.listener.context.bytes_in_flight.answers.must_wait:

@@ -47,6 +47,8 @@ LENGTH_AT: Final = LENGTH_END - 4
 SERVED_SINCE: Final = 3
 ZSTD_SINCE: Final = 7
 IDS_SINCE: Final = 13
+APPENDED_AT_ONCE: Final = 150
+"""Every so many partitions one is checked in a thread, which ends the loop's turn: an append may have to open files."""
 
 
 class NoAnswerError(Exception):
@@ -95,7 +97,8 @@ class _Produce:
     """One request: the outcome of each partition, and the appends that wait for followers."""
 
     __slots__ = (
-        "_caller", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses", "_version", "_waiters",
+        "_caller", "_count", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses", "_version",
+        "_waiters",
     )  # fmt: skip
 
     def __init__(self, caller: Caller, version: int, request: ProduceRequest) -> None:
@@ -104,7 +107,7 @@ class _Produce:
         self._request = request
         self._responses: list[TopicProduceResponse] = []
         self._is_refused = False
-        self._read_weight = 0
+        self._read_weight = self._count = 0
         self._waiters: list[Waiter] = []
         self._left = 0  # unfinished waiters
         self._later: asyncio.Future[ProduceResponse] | None = None
@@ -156,7 +159,8 @@ class _Produce:
             self._read_weight += weight_of_batch(records)
         elif size_bytes > PLAIN_BYTES:
             self._read_weight += size_bytes // PLAIN_BYTES
-        is_quick = self._read_weight <= LOOP_WEIGHT_MAX
+        self._count += 1
+        is_quick = self._read_weight <= LOOP_WEIGHT_MAX and self._count % APPENDED_AT_ONCE != 0
         if is_quick and not reads_all:
             return None
         now_ms = self._caller.listener.context.node.machine.clock.wall_ms()

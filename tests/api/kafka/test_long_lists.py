@@ -1,14 +1,19 @@
 """A request with long lists gets the answer that short ones get, while others are served; a longer one is refused."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
+from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists import long_messages
+from api.kafka.settings import KafkaSettings
 from tests.api.kafka.raw_client import RawClient
+from tests.clusters import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from wire.messages.delete_topics import DeleteTopicsRequest
 from wire.messages.describe_groups import DescribeGroupsRequest
 from wire.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -66,6 +71,17 @@ async def test_the_loop_turns_while_a_long_request_is_answered_and_repeats_are_a
     assert (names, 1) == ([topic.name for topic in asking.result().topics], len(asking.result().brokers))
 
 
+@pytest.mark.parametrize("settings", [KafkaSettings(creates_topics=True)], ids=[""])
+async def test_a_long_request_creates_only_some_topics_and_the_next_one_goes_on(client, monkeypatch):
+    monkeypatch.setattr("api.kafka.metadata.CREATING_S", 0.0)
+    names = [MetadataRequestTopic(name=f"n{number}") for number in range(3)]
+    monkeypatch.setattr(LIST_RULES[ApiKey.METADATA], "at_once", 1)
+    monkeypatch.setattr(LIST_RULES[ApiKey.METADATA], "_part_entries", 1)
+    for created in range(1, 4):
+        answer = await client.ask(ApiKey.METADATA, MetadataRequest(names, allow_auto_topic_creation=True))
+        assert [0] * created + [UNKNOWN] * (3 - created) == [topic.error_code for topic in answer.topics]
+
+
 async def test_many_names_are_described_in_pages(client):
     names = sorted(f"n{number}" for number in range(2500))
     topics, key = [TopicRequest(name) for name in names], ApiKey.DESCRIBE_TOPIC_PARTITIONS
@@ -86,3 +102,18 @@ async def test_above_the_limit_of_all_requests_the_connection_closes_after_earli
     client.send(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(names))
     assert (await client.answer()).brokers
     assert b"" == await client.closed()
+
+
+async def test_work_on_many_partitions_is_the_same_in_steps(cluster, client, monkeypatch):
+    monkeypatch.setattr("api.kafka.records.produce.APPENDED_AT_ONCE", 2)
+    monkeypatch.setattr("broker.reconciler.DELETED_AT_ONCE", 2)
+    topic = await cluster.create("t", 5)
+    for _ in range(2):
+        client.send(ApiKey.PRODUCE, produce(range(5)), 9)
+    for offset in range(2):
+        answers = (await client.answer()).responses[0].partition_responses
+        assert [(index, offset) for index in range(5)] == [(one.index, one.base_offset) for one in answers]
+    replicas = [cluster.running_nodes[0].replica(topic.topic_id, index) for index in range(5)]
+    await client.ask(ApiKey.DELETE_TOPICS, DeleteTopicsRequest(topic_names=["t"], timeout_ms=20_000), 5)
+    assert not any(replica.is_leader for replica in replicas)
+    await until(lambda: not any(Path(replica.log.folder).exists() for replica in replicas))
