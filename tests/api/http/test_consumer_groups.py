@@ -1,5 +1,7 @@
 """Groups over HTTP, through any node: members, lags and resets."""
 
+from urllib.parse import quote
+
 import pytest
 
 from tests.api.http.real_groups import C, group_cluster
@@ -49,3 +51,26 @@ async def test_every_node_answers_for_every_group(api):
     gone = await api("DELETE", f"{G}/g0", node=3)
     assert (404, 40405) == (gone.status, gone.body["error_code"])
     assert groups[1:] == [one["consumer_group_id"] for one in (await api("GET", G, node=3)).body["data"]]
+
+
+async def test_pages_have_every_group_of_every_coordinator_once(api):
+    await api.ready("t", 1)
+    groups = sorted(["a b", "a&limit=1", "a+b", "a/b", "grüße", "100%", *(f"g{number}" for number in range(6))])
+    for group in groups:
+        assert 200 == (await api.commit(quote(group, safe=""), {("t", 0): 0})).status
+    assert len({api.coordinator(group) for group in groups}) > 1
+
+    async def pages(query):
+        found, path = [], f"{G}?{query}"
+        while path and len(found) <= len(groups):
+            body = (await api("GET", path, node=len(found) % 3 + 1)).body
+            found.append([one["consumer_group_id"] for one in body["data"]])
+            path = body["metadata"]["next"] and body["metadata"]["next"][body["metadata"]["next"].index("/v3/") :]
+        return found
+
+    assert [groups] == await pages("") == await pages("limit=12")
+    assert [[group] for group in groups] == await pages("limit=1")
+    assert [groups[:5], groups[5:10], groups[10:]] == await pages("limit=5&state=empty")
+    assert [["g5", "grüße"]] == await pages("limit=5&after=g4x"), "the last group of a page may be gone"
+    assert [[]] == await pages("limit=5&state=stable")
+    assert 400 == (await api("GET", f"{G}?limit=0")).status
