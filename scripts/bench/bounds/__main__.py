@@ -19,11 +19,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from scripts.bench import report
-from scripts.bench.bounds.http_cases import C, HttpCase, http_cases
-from scripts.bench.bounds.kafka_cases import WIDE, KafkaCase, build, kafka_cases
+from scripts.bench.bounds.http_cases import C, HttpCase, http_cases, wide_changes
+from scripts.bench.bounds.kafka_cases import VALUES, WIDE, KafkaCase, build, kafka_cases
+from scripts.bench.bounds.probe import FIGURES_BYTES, TURN, WAITS_SINCE, WHOLE_COLLECTION, WITHOUT_COLLECTOR
 from scripts.bench.nodes import Node, cluster
+from wire.answer_errors import error_codes
+from wire.codec import TooManyEntriesError
 from wire.connection import ClientConnection
+from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
+from wire.messages.find_coordinator import FindCoordinatorRequest
+from wire.messages.init_producer_id import InitProducerIdRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,6 +37,8 @@ if TYPE_CHECKING:
 MIB: Final = 1 << 20
 HOLD_MS_MAX: Final = 100
 TIMEOUT_S: Final = 120
+NO_ANSWER: Final = "none in time"
+QUIET_S: Final = 0.01
 DELETIONS: Final = frozenset({ApiKey.OFFSET_DELETE, ApiKey.DELETE_GROUPS, ApiKey.DELETE_TOPICS, ApiKey.DELETE_ACLS})
 
 
@@ -43,6 +51,10 @@ class Target:
         self._kafka_port = int(re.findall(r"^listeners\s*=\s*\w+://[\d.]+:(\d+)", settings, re.MULTILINE)[0])
         with (node.directory / "probe").open("r+b") as file:
             self._figures = memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
+
+    @property
+    def whole_collection_s(self) -> float:
+        return self._figures[WHOLE_COLLECTION]
 
     def http(self, case: HttpCase, body: bytes) -> str:
         connection = http.client.HTTPConnection("127.0.0.1", self._node.port, timeout=TIMEOUT_S)
@@ -57,14 +69,24 @@ class Target:
         if not outcome.startswith("2"):
             sys.exit(f"bench: {method} {path}: {outcome}")
 
-    def kafka(self, frames: bytes, count: int = 1) -> str:
-        """Send requests, and read their answers without decoding them."""
-        with socket.create_connection(("127.0.0.1", self._kafka_port), TIMEOUT_S) as sock, sock.makefile("rb") as file:
-            with suppress(ConnectionError):
-                sock.sendall(frames)
-                if size_bytes := sum(len(file.read(int.from_bytes(file.read(4)))) for _ in range(count)):
-                    return f"{size_bytes:,} B"
-            return "closed"
+    def kafka(self, client: ClientConnection, frames: bytes) -> list[Any]:
+        """Send the requests that `client` has framed; returns the answers, fewer if the connection closes."""
+        answers: list[Any] = []
+        with socket.create_connection(("127.0.0.1", self._kafka_port), TIMEOUT_S) as sock, suppress(ConnectionError):
+            sock.sendall(frames)
+            while client.awaited_count and (data := sock.recv(MIB)):
+                answers += [answer for _, answer in client.receive(data)]
+        return answers
+
+    def _kafka_outcome(self, client: ClientConnection, frames: bytes) -> str:
+        """The first errors of the answer show whether the request got as far as it should."""
+        try:
+            answers = self.kafka(client, frames)
+        except TooManyEntriesError:
+            return "too long to decode"
+        for answer in answers:
+            return " ".join(sorted({ErrorCode(code).name for code in error_codes(answer)})[:2]) or "no error"
+        return "closed"
 
     def measure(self, case: HttpCase | KafkaCase) -> dict[str, Any]:
         send: Callable[[], str]
@@ -72,39 +94,44 @@ class Target:
             body = case.body()
             send = partial(self.http, case, body)
         else:
-            body = frame(case.key, case.version, case.request())
-            send = partial(self.kafka, body)
+            client = ClientConnection("bench")
+            body = frame(client, case.key, case.version, case.request())
+            send = partial(self._kafka_outcome, client, body)
         os.kill(self._node.pid, signal.SIGUSR2)
         self._settle()
         Path(f"/proc/{self._node.pid}/clear_refs").write_text("5", encoding="ascii")  # forgets the peak
         before = self._peak_bytes()
-        self._figures[0] = self._figures[1] = 0.0
-        outcome = send()
+        self._figures[TURN] = self._figures[WITHOUT_COLLECTOR] = 0.0
+        try:
+            outcome = send()
+        except TimeoutError:
+            outcome = NO_ANSWER
         self._settle()
-        hold_ms, taken = 1000 * self._figures[0], self._peak_bytes() - before
-        is_within = hold_ms <= HOLD_MS_MAX and taken <= 64 * MIB + 10 * len(body)
+        hold_ms, taken = 1000 * self._figures[TURN], self._peak_bytes() - before
+        is_within = outcome != NO_ANSWER and hold_ms <= HOLD_MS_MAX and taken <= 64 * MIB + 10 * len(body)
         return {
             "request": case.name,
             "MiB": len(body) / MIB,
             "answer": outcome,
             "hold ms": round(hold_ms),
-            "without collector": round(1000 * self._figures[1]),
+            "without collector": round(1000 * self._figures[WITHOUT_COLLECTOR]),
             "memory MiB": round(taken / MIB),
             "bound": "ok" if is_within else "OVER",
         }
 
     def _settle(self) -> None:
-        """Return after the turn of the loop that runs now."""
-        self.http(HttpCase("", "GET", "/healthz"), b"")
-        time.sleep(0.005)
+        """Wait for the work that goes on after an answer: until the loop is waiting, and has done so for a moment."""
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while not 0 < self._figures[WAITS_SINCE] < time.monotonic() - QUIET_S and time.monotonic() < deadline_s:
+            time.sleep(QUIET_S / 2)
 
     def _peak_bytes(self) -> int:
         status = Path(f"/proc/{self._node.pid}/status").read_text(encoding="ascii")
         return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) * 1024
 
 
-def frame(key: ApiKey, version: int, request: Any) -> bytes:
-    return b"".join(ClientConnection("bench").send(key, version, request)[1])
+def frame(client: ClientConnection, key: ApiKey, version: int, request: Any) -> bytes:
+    return b"".join(client.send(key, version, request)[1])
 
 
 def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
@@ -117,37 +144,66 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     commit = API[ApiKey.OFFSET_COMMIT].request
     one = build(commit, 8, ("topics", "partitions"), 1).topics
     for start in range(0, groups, 500):
-        frames = [frame(ApiKey.OFFSET_COMMIT, 8, commit(f"n{start + n}", topics=one)) for n in range(500)]
-        target.kafka(b"".join(frames), len(frames))
+        client, names = ClientConnection("bench"), (f"n{number}" for number in range(start, min(start + 500, groups)))
+        target.kafka(
+            client, b"".join(frame(client, ApiKey.OFFSET_COMMIT, 8, commit(name, topics=one)) for name in names)
+        )
     acl = {"pattern_type": "LITERAL", "principal": "User:*", "host": "*", "operation": "ALL", "permission": "ALLOW"}
-    names = {"TOPIC": "*", "GROUP": "*", "TRANSACTIONAL_ID": "*", "CLUSTER": "kafka-cluster"}
-    data = [{**acl, "resource_type": kind, "resource_name": name} for kind, name in names.items()]
+    resources = {"TOPIC": "*", "GROUP": "*", "TRANSACTIONAL_ID": "*", "CLUSTER": "kafka-cluster"}
+    data = [{**acl, "resource_type": kind, "resource_name": name} for kind, name in resources.items()]
     target.call("POST", f"{C}/acls:batch", {"data": data})
     target.call("PUT", f"{C}/access-control", {"control": "on", "force": True})
-    target.call("POST", f"/consumers/{WIDE}", {"name": "0"})
+    target.call("POST", f"/consumers/{WIDE}", {"name": "0", "format": "binary"})
+    init_producer(target)
+
+
+def init_producer(target: Target) -> None:
+    """Let the requests of transactions name a valid producer; its coordinator has to be created first."""
+    client, deadline_s = ClientConnection("bench"), time.monotonic() + TIMEOUT_S
+    target.kafka(client, frame(client, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest(WIDE, key_type=1)))
+    while time.monotonic() < deadline_s:
+        (answer,) = target.kafka(
+            client, frame(client, ApiKey.INIT_PRODUCER_ID, 4, InitProducerIdRequest(WIDE, 900_000))
+        )
+        if not answer.error_code:
+            for prefix in ("", "v3_and_below_"):
+                VALUES.update(
+                    {f"{prefix}producer_id": answer.producer_id, f"{prefix}producer_epoch": answer.producer_epoch}
+                )
+            return
+        time.sleep(0.1)
+    sys.exit("bench: the transactional id got no producer id")
+
+
+def all_cases() -> list[HttpCase | KafkaCase]:
+    """Return the cases; those that delete what others need come last."""
+    return [*http_cases(), *sorted(kafka_cases(), key=lambda case: case.key in DELETIONS), *wide_changes()]
 
 
 def main() -> None:
     parser = report.parser(__doc__)
     parser.add_argument("--only", default="", help="only requests whose name matches this regular expression")
     parser.add_argument("--partitions", type=int, default=10_000, help="of one topic (default: 10,000)")
-    parser.add_argument("--topics", type=int, default=1_000, help="with one partition each (default: 1,000)")
-    parser.add_argument("--groups", type=int, default=20_000, help="with one offset each (default: 20,000)")
+    parser.add_argument("--topics", type=int, default=200, help="with one partition each (default: 200)")
+    parser.add_argument("--groups", type=int, default=10_000, help="with one offset each (default: 10,000)")
     options = parser.parse_args()
-    cases: list[HttpCase | KafkaCase] = [*http_cases(), *sorted(kafka_cases(), key=lambda case: case.key in DELETIONS)]
     with cluster(directory=options.directory) as made:
         made.stop()
-        (made.directory / "node-1" / "probe").write_bytes(bytes(16))
+        (made.directory / "node-1" / "probe").write_bytes(bytes(FIGURES_BYTES))
         made.start_node_alone(script=Path(__file__).with_name("probe.py"))
         target = Target(made.nodes[0])
         fill(target, partitions=options.partitions, topics=options.topics, groups=options.groups)
         rows = []
-        for case in cases:
+        for case in all_cases():
             if re.search(options.only, case.name):
                 rows.append(target.measure(case))
                 print(*map(report.cell_text, rows[-1].values()), sep=" | ", file=sys.stderr, flush=True)
+        whole_ms = round(1000 * target.whole_collection_s)
     rows.sort(key=lambda row: -row["hold ms"])
     report.show("The worst request of each route and API", rows, as_json=options.json)
+    over = sum(row["bound"] != "ok" for row in rows)
+    summary = {"requests": len(rows), "over the bound": over, "longest collection of frozen objects, ms": whole_ms}
+    report.show("In all", [summary], as_json=options.json)
 
 
 if __name__ == "__main__":

@@ -14,12 +14,15 @@ from msgspec import inspect
 from api.http.routes import routes
 from api.http.routing.route import Content, Route, by_media_type
 from scripts.bench.bounds.kafka_cases import WIDE
-from wire.record_batch import build_batch
+from wire.record_batch import Compression, build_batch
+from wire.records import RUN_HEADERS_MAX
 
 C: Final = "/v3/clusters/-"
 BODY_BYTES: Final = 16_000_000
 COUNT: Final = 10_000
 """For a list that declares no limit."""
+ATOMIC_PARTITIONS: Final = 1_000
+COUNTS: Final = {("quotas:alter", "data"): 1_000}
 PARTS: Final = {"cluster_id": "-", "topic": WIDE, "group": WIDE, "broker_id": "1", "config": "retention.ms"}
 VALUES: Final[dict[str, Any]] = {
     **dict.fromkeys(("topic", "topic_name", "topics"), WIDE),
@@ -32,6 +35,7 @@ VALUES: Final[dict[str, Any]] = {
     "replicas": 1,
     "broker_ids": 1,
     "offset": 0,
+    "limits": {"producer_byte_rate": 1e9},
 }
 
 
@@ -69,13 +73,31 @@ def http_cases() -> Iterator[HttpCase]:
     for route in routes():
         name = f"{route.method} {route.path.replace('/v3/clusters/{cluster_id}', 'C')}"
         path = re.sub(r"\{(\w+)\}", lambda part: PARTS.get(part[1], "0"), route.path)
+        path = path.replace("/0/records:consume", "/-/records:consume")
         for names, found in (lists := lists_of(route.body)).items():
-            count, where = found.max_length or COUNT, ".".join(names)
+            where = ".".join(names)
+            count = found.max_length or COUNTS.get((route.path.rpartition("/")[2], where), COUNT)
             yield HttpCase(f"{name}: {count:,} {where}", route.method, path, partial(_full, route, lists, names, count))
             yield HttpCase(f"{name}: 16 MB of {where}", route.method, path, partial(_overfull, lists, names))
+        if route.method == "POST" and path.endswith(("/subscription", "/assignments")):
+            instance = path.rpartition("/")[0]
+            yield HttpCase(f"{name}: a poll", "GET", f"{instance}/records?timeout=1000")
+            if path.endswith("/subscription"):  # a member would have later commits of its group refused
+                yield HttpCase(f"{name}: its end", "DELETE", path)
         if route.method == "GET" and not route.is_stream and any(map(lists_of, route.answers.values())):
             yield HttpCase(name, "GET", path + "?timeout=0" * route.changes_state)
     yield from _hard_bodies()
+
+
+def wide_changes() -> Iterator[HttpCase]:
+    """Short requests that change every partition of the wide topic; the last ones delete it and create it again."""
+    topic = f"{C}/topics/{WIDE}"
+    yield HttpCase("PUT a setting of the topic", "PUT", f"{topic}/configs/retention.ms", lambda: b'{"value":"-1"}')
+    path = f"{C}/broker-configs/min.insync.replicas"
+    yield HttpCase("PUT a setting of all brokers", "PUT", path, lambda: b'{"value":"1"}')
+    yield HttpCase("DELETE the topic", "DELETE", topic)
+    count = json.dumps({"topic_name": WIDE, "partitions_count": COUNT}).encode
+    yield HttpCase(f"POST a topic of {COUNT:,} partitions", "POST", f"{C}/topics", count)
 
 
 def _item(kind: inspect.Type, name: str, number: int) -> Any:
@@ -84,18 +106,19 @@ def _item(kind: inspect.Type, name: str, number: int) -> Any:
     match kind:
         case inspect.Metadata():
             return _item(kind.type, name, number)
+        case inspect.UnionType():
+            return _item(kind.types[0], name, number)
         case inspect.StructType():
-            named = [one for one in kind.fields if one.required or one.name.startswith("partition")]
+            named = [one for one in kind.fields if one.required or one.name.startswith(("partition", "user"))]
             return {one.encode_name: _any_item(one.type, one.encode_name, number) for one in named}
         case inspect.StrType():
             return f"n{number}"
-        case inspect.DictType():
-            return {}
     return number
 
 
 def _any_item(kind: inspect.Type, name: str, number: int) -> Any:
-    return [_item(kind.item_type, name, number)] if isinstance(kind, inspect.ListType) else _item(kind, name, number)
+    found = dict(_lists(kind, ())).get(())
+    return _item(kind, name, number) if found is None else [_item(found.item_type, name, number)]
 
 
 def _nested(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...], inner: Any) -> Any:
@@ -108,7 +131,11 @@ def _nested(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str,
 
 def _full(route: Route, lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...], count: int) -> bytes:
     items = [_item(lists[names].item_type, names[-1], number) for number in range(count)]
-    beside = {name: value for name, value in route.example.items() if name in {"atomic", "to", "topic_name"}}
+    beside = {name: value for name, value in route.example.items() if name in {"atomic", "to"}}
+    if route.path.endswith("{cluster_id}/records:batch") and names == ("entries",):
+        items = [item | {"partition_id": item["partition_id"] % ATOMIC_PARTITIONS} for item in items]
+    if "topic_name" in route.example:
+        beside |= {"topic_name": "new", "validate_only": True}
     return json.dumps(beside | _nested(lists, names, items)).encode()
 
 
@@ -116,6 +143,14 @@ def _overfull(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[st
     item = msgspec.json.encode(_item(lists[names].item_type, names[-1], 0))
     items = (item + b",") * (BODY_BYTES // (len(item) + 1)) + item
     return msgspec.json.encode(_nested(lists, names, msgspec.Raw(b"[%b]" % items)))
+
+
+def _with_headers(encode: Callable[[object], bytes], records_count: int, headers_count: int) -> bytes:
+    return encode({"records": [{"headers": [{"name": "h"}] * headers_count}] * records_count})
+
+
+def _batch_of_headers(count: int) -> bytes:
+    return bytes(build_batch([(None, None, [("", b"")] * count, 0)], compression=Compression.ZSTD))
 
 
 def _hard_bodies() -> Iterator[HttpCase]:
@@ -136,15 +171,26 @@ def _hard_bodies() -> Iterator[HttpCase]:
         ("too many values in a line", lambda: b"1 " * (n // 2), lines),
         ("50,000 packed records", lambda: msgspec.msgpack.encode({"records": [{"value": "x" * 300}] * 50_000}), packed),
         ("too many packed records", lambda: b"\x81\xa7records\xdd" + n.to_bytes(4) + b"\x80" * n, packed),
+        ("2,000 packed records of 99 headers", partial(_with_headers, msgspec.msgpack.encode, 2_000, 99), packed),
         ("2,000 batches", lambda: batch * 2_000, batches),
         ("too many batches", lambda: batch * (n // len(batch)), batches),
     ]
     path = f"{C}/topics/n0/partitions/0/records"
     for name, body, headers in bodies:
         yield HttpCase(f"POST records: {name}", "POST", path, body, headers)
+    for records_count, headers_count in ((2_000, 99), (50_000, 3)):
+        body = partial(_with_headers, msgspec.json.encode, records_count, headers_count)
+        yield HttpCase(
+            f"POST /topics: {records_count:,} records of {headers_count} headers", "POST", "/topics/n0", body
+        )
     tiny = partial(build_batch, [(None, b"", (), 0)] * 100_000)
     path = f"{C}/topics/n1/partitions/0/records"
     yield HttpCase("POST records: 100,000 in a batch", "POST", path, lambda: bytes(tiny()), batches)
     yield HttpCase("GET records: from the middle of that batch", "GET", f"{path}?offset=50000")
+    for topic, count in (("n2", RUN_HEADERS_MAX - 100), ("n3", 1_000_000)):
+        path, name = f"{C}/topics/{topic}/partitions/0/records", f"a record of {count:,} headers"
+        yield HttpCase(f"POST records: {name}", "POST", path, partial(_batch_of_headers, count), batches)
+        yield HttpCase(f"GET records: {name}", "GET", path)
+        yield HttpCase(f"GET records: {name}, by time", "GET", f"{path}?timestamp=0")
     wait = f"{C}/topics/{WIDE}/partitions/-/records:consume?timeout=1000"
     yield HttpCase("POST records:consume: a wait for all partitions", "POST", wait, lambda: b"{}")

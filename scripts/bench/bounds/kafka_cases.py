@@ -1,8 +1,13 @@
-"""The worst requests of each Kafka API, made from its declaration: each of its lists in turn is as long as allowed."""
+"""The worst requests of each Kafka API, made from its declaration: each of its lists in turn is as long as allowed.
+
+Each is also sent with the longest list that is handled without steps.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final, NamedTuple
+
+from msgspec import structs
 
 from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists.list_rule import AtMost
@@ -25,6 +30,7 @@ VALUES: Final[dict[str, Any]] = {
     **dict.fromkeys(("principal", "principal_filter"), "User:other"),
     **dict.fromkeys(("host", "host_filter"), "*"),
     "allow_auto_topic_creation": False,
+    "committed": True,
     "entity_type": "user",
     "member_id": "",
     "partition_max_bytes": 1 << 20,
@@ -50,17 +56,27 @@ def list_paths(message: type[Message], version: int) -> Iterator[tuple[str, ...]
 
 def kafka_cases() -> Iterator[KafkaCase]:
     for key, versions in VERSIONS.items():
+        if key is ApiKey.TXN_OFFSET_COMMIT:
+            add = partial(build, API[ApiKey.ADD_OFFSETS_TO_TXN].request, 3, (), 0)
+            yield KafkaCase("AddOffsetsToTxn: for the commits", ApiKey.ADD_OFFSETS_TO_TXN, 3, add)
         api, last = API[key], BY_NAME_UNTIL.get(key, versions[-1])
         paths = {path: version for version in range(versions[0], last + 1) for path in list_paths(api.request, version)}
         for path, version in paths.items():
-            count = _allowed_count(key, path)
-            make = partial(build, api.request, version, path, count)
-            yield KafkaCase(f"{api.name}: {count:,} {'.'.join(path)}", key, version, make)
+            for count in sorted({max(1, LIST_RULES[key].at_once - len(path) + 1), _allowed_count(key, path)}):
+                make = partial(build, api.request, version, path, count)
+                yield KafkaCase(f"{api.name}: {count:,} {'.'.join(path)}", key, version, make)
         if paths:
             path, version = next(iter(paths.items()))
-            yield KafkaCase(f"{api.name}: too many", key, version, partial(build, api.request, version, path, 240_000))
+            make = partial(build, api.request, version, path, ENTRIES_MAX + 1)
+            yield KafkaCase(f"{api.name}: too many", key, version, make)
         if any(list_paths(api.response, last)) and key not in {ApiKey.SASL_HANDSHAKE, ApiKey.DELETE_ACLS}:
             yield KafkaCase(f"{api.name}: everything", key, last, partial(_everything, key, last))
+    end = partial(build, API[ApiKey.END_TXN].request, 3, (), 0)
+    yield KafkaCase("EndTxn: of all that was added", ApiKey.END_TXN, 3, end)
+    metadata = API[ApiKey.METADATA].request
+    names = partial(build, metadata, 12, ("topics",), ENTRIES_MAX)
+    creating = "Metadata: topics to be created"
+    yield KafkaCase(creating, ApiKey.METADATA, 12, lambda: structs.replace(names(), allow_auto_topic_creation=True))
 
 
 def _allowed_count(key: ApiKey, path: tuple[str, ...]) -> int:
@@ -78,13 +94,22 @@ def build(message: type[Message], version: int, path: tuple[str, ...], count: in
             values[field.name] = _value(field, field.kind, number)
         elif path and field.name == path[0]:
             element = field.kind.element
-            values[field.name] = [
-                build(element.message, version, path[1:], count, one)
-                if isinstance(element, Nested)
-                else _value(field, element, one)
-                for one in ([None] if path[1:] else range(count))
-            ]
+            if not isinstance(element, Nested):
+                values[field.name] = [_value(field, element, one) for one in range(count)]
+            elif path[1:]:
+                values[field.name] = [build(element.message, version, path[1:], count)]
+            else:
+                values[field.name] = _entries(element.message, version, count)
     return message(**values)
+
+
+def _entries(message: type[Message], version: int, count: int) -> list[Message]:
+    first, second = (build(message, version, (), 0, number) for number in range(2))
+    varying = [one for one in fields_in(message, version) if getattr(first, one.name) != getattr(second, one.name)]
+    return [
+        structs.replace(first, **{field.name: _value(field, field.kind, number) for field in varying})
+        for number in range(count)
+    ]
 
 
 def _value(field: Field, kind: Kind, number: int | None) -> Any:

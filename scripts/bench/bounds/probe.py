@@ -1,7 +1,7 @@
 """A node under a cap of 1 GiB that notes the longest turn of its event loop, in CPU time of the loop's thread.
 
-It keeps two doubles in the file `probe` of its directory, which the bench reads and sets to 0: the longest turn, and
-the longest without the garbage collector's time. SIGUSR2 makes it return its free memory to the kernel.
+It keeps its figures as doubles in the file `probe` of its directory, which the bench reads and sets to 0. SIGUSR2 makes
+it return its free memory to the kernel.
 """
 
 import ctypes
@@ -12,17 +12,26 @@ import selectors
 import signal
 import threading
 from pathlib import Path
-from time import thread_time
+from time import monotonic, thread_time
 from typing import Any, Final
 
+from kraft_bundle.launcher import put_packages_first
 from kraft_bundle.server import main
 
 CAP_BYTES: Final = 1 << 30
+TURN, WITHOUT_COLLECTOR, WHOLE_COLLECTION, WAITS_SINCE = range(4)
+"""The longest turn; the longest without the garbage collector's time; the longest collection of frozen objects, which a
+timer begins and which counts for no turn; since when the loop has had nothing to do, or 0."""
+FIGURES_BYTES: Final = 4 * 8
 
 
 def measure(figures: "memoryview[float]") -> None:
     """A turn lasts from one wait for the sockets to the next."""
+    put_packages_first()
+    from api import garbage_collection  # noqa: PLC0415 - only importable now
+
     select, loop_thread = selectors.DefaultSelector.select, threading.get_ident()
+    collect_all = garbage_collection.collect_all
     began_s, collector_s = thread_time(), 0.0
 
     def on_collection(phase: str, _: object) -> None:
@@ -35,11 +44,22 @@ def measure(figures: "memoryview[float]") -> None:
         if threading.get_ident() != loop_thread:
             return select(selector, timeout)
         turn_s = thread_time() - began_s
-        figures[0], figures[1] = max(figures[0], turn_s), max(figures[1], turn_s - collector_s)
+        figures[TURN] = max(figures[TURN], turn_s)
+        figures[WITHOUT_COLLECTOR] = max(figures[WITHOUT_COLLECTOR], turn_s - collector_s)
+        figures[WAITS_SINCE] = 0.0 if timeout == 0 else monotonic()
         events = select(selector, timeout)
+        figures[WAITS_SINCE] = 0.0
         began_s, collector_s = thread_time(), 0.0
         return events
 
+    def measured_collect_all() -> None:
+        nonlocal began_s, collector_s
+        before_s = thread_time()
+        collect_all()
+        figures[WHOLE_COLLECTION] = max(figures[WHOLE_COLLECTION], thread_time() - before_s)
+        began_s, collector_s = began_s + thread_time() - before_s, 0.0
+
+    garbage_collection.collect_all = measured_collect_all
     gc.callbacks.append(on_collection)
     setattr(selectors.DefaultSelector, "select", measured_select)  # noqa: B010 - mypy forbids the assignment
 
