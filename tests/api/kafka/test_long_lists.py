@@ -8,6 +8,7 @@ import pytest
 from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists import long_messages
 from api.kafka.settings import KafkaSettings
+from tests.api.kafka.messages import batch
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import until
 from wire.errors import ErrorCode
@@ -20,9 +21,8 @@ from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from wire.record_batch import build_batch
 
-BATCH = bytes(build_batch([(None, b"x", (), 0)]))
+BATCH = batch(b"x")
 UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
