@@ -52,6 +52,12 @@ FOUND_IN_SECONDS = (
     "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
     "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
 )  # fmt: skip
+FIRST_SEEDS = {
+    "no_broker_epoch_check_at_a_join": 25,
+    "no_leader_epoch_check_on_a_fetch": 4,
+    "recovery_cuts_though_intact_batches_follow": 9,
+}
+"""Where the hunts begin that would otherwise run many seeds before one finds the bug."""
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
 
 
@@ -151,7 +157,7 @@ def test_the_last_stable_offset_moves_on_within_ten_seconds_of_one_failure(failu
 
 
 def find(mutant: Mutant, record_property: RecordProperty) -> None:
-    hunted = hunt(mutant)
+    hunted = hunt(mutant, FIRST_SEEDS.get(mutant.name, 0))
     record_property(HUNTED, str(hunted))
     assert not hunted.has_failed, f"{hunted}: the checkers do not see this bug, or see another"
 

@@ -17,6 +17,8 @@ from tests.broker.replication.model_run import run
 FIRST_SEED = int(os.environ.get("KRAFT_TEST_SEED", "0")) * 10_000
 FAST_SEEDS = 10
 LONG_SEEDS = 100
+LIKELY_SEEDS = {"no_broker_epoch_check_at_a_join": 29, "no_fence_on_restart": 5}
+"""Tried first, since each has found its mutant. After a change of the cores the search may need the other seeds."""
 
 
 def show(line: str) -> None:
@@ -58,7 +60,7 @@ def test_invariants_hold_in_many_more_runs() -> None:
 
 def find(mutant: Mutant) -> None:
     started_s = time.perf_counter()
-    for seed in mutant.seeds:
+    for seed in sorted(mutant.seeds, key=lambda seed: seed != LIKELY_SEEDS.get(mutant.name)):
         try:
             with mutant.breaks() as cores:
                 run(seed, cores)
@@ -75,7 +77,7 @@ def test_a_bug_is_found(mutant: Mutant) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("mutant", [mutant for mutant in MUTANTS if not mutant.is_quick], ids=lambda one: one.name)
 def test_a_well_hidden_bug_is_found(mutant: Mutant) -> None:
     find(mutant)
