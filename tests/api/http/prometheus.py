@@ -11,7 +11,8 @@ import aiohttp
 
 from cli.local.ports import free_ports
 
-SCRAPE_S = 0.25
+SCRAPE_S = 2
+"""Also the time that a scrape may take, on a busy machine too."""
 SPECIAL = re.compile(r"[\\$^*{}\[\]'+?.()|]")
 
 

@@ -56,7 +56,8 @@ async def until_all_have_data(prometheus):
                 await dashboard.open(prometheus)
                 empty = [panel for panel in dashboard.panels() if not await prometheus.query(panel.query)]
     except TimeoutError:
-        pytest.fail(f"panels without data: {empty}")
+        errors = [target["lastError"] for target in (await prometheus.get("targets"))["activeTargets"]]
+        pytest.fail(f"errors of the last scrapes: {errors}; panels without data: {empty}")
 
 
 async def firing(prometheus, rules):
