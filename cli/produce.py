@@ -13,7 +13,6 @@ from cli.completion import complete_topics
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import ProduceOptions, Producer, Receipts
-from cli.records.record_documents import DocumentFormat
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -119,7 +118,7 @@ def _source(
         raise click.UsageError("VALUE, -f and -D exclude each other: -D is for stdin, which is read without them.")
     if value is not None and encoding is not None:
         raise click.UsageError("--encoding is for stdin and files: VALUE is written as it was typed.")
-    if files and isinstance(parser, DocumentFormat):
+    if files and not isinstance(parser, LineFormat):
         raise click.UsageError("-f writes a whole file as one record: read a file of ndjson with < FILE.")
     notice = current().notice
     if value is not None:
@@ -138,6 +137,8 @@ def _parser(*, key: str | None, key_separator: str | None, null_marker: str | No
     if input_format == "ndjson":
         if (key, key_separator, null_marker) != (None, None, None):
             raise click.UsageError("-k, -K and --null-marker are for plain lines: ndjson has a key in each line.")
+        from cli.records.record_documents import DocumentFormat  # noqa: PLC0415 - plain lines start sooner without it
+
         return DocumentFormat(current().notice)
     if key is not None and key_separator is not None:
         raise click.UsageError("-k gives all records one key, -K takes it from the line: use one of them.")

@@ -1,8 +1,8 @@
 """The formats of `kraft consume`: `-f` templates, JSON documents and plain values.
 
-They format many records at once, column by column, so that the loops run in C.
-Templates print values as bytes, without decoding them. Invariant: `record_documents.py` converts a document of
-`json_document` back to the same record, byte for byte.
+They take many records at once, column by column, so that the loops run in C. Templates print values as bytes, without
+decoding them. Invariant: `record_documents.py` converts a document of `json_document` back to the same record, byte for
+byte.
 """
 
 import base64
