@@ -17,11 +17,12 @@ from wire.compression import Compression, compress, decompress
 from wire.errors import ErrorCode, RefusedError
 from wire.records import (
     RECORDS_PER_BATCH_MAX,
-    RUN_HEADERS_MAX,
     TIMESTAMP_MAX,
+    WHOLE_BYTES_MAX,
     Header,
     Record,
     RecordFields,
+    cut_records,
     encode_records,
     invalid,
     parse_records,
@@ -76,10 +77,6 @@ SEQUENCE_MAX: Final = 2**31 - 1
 Buffer = bytes | bytearray | memoryview
 
 assert _HEADER.size == HEADER_BYTES
-
-
-WHOLE_BYTES_MAX: Final = 2 * RUN_HEADERS_MAX
-"""More bytes of records could take too long to parse at once: a header may have only two."""
 
 
 class RecordBatch:
@@ -191,17 +188,21 @@ class RecordBatch:
         """Decompress and parse the records; raises RefusedError(INVALID_RECORD)."""
         return self._parse(self.plain_records(), self.record_count)
 
-    def record_runs(self, start_offset: int) -> Iterator[list[Record]]:
-        """As `records`, but a large batch in several lists, from the one with `start_offset` on.
+    def record_runs(self, start_offset: int, count_max: int = RECORDS_PER_BATCH_MAX) -> Iterator[list[Record]]:
+        """As `records`, but a large batch in several lists.
 
+        They have at least the first `count_max` records from `start_offset` on, and others only where that costs less.
         Raises TooManyHeadersError when it reaches such a record.
         """
-        data, count = self.plain_records(), self.record_count
+        data, count, skipped = self.plain_records(), self.record_count, start_offset - self.base_offset
+        if (skipped > 0 or count_max < count) and (part := self._parse_part(data, skipped, count_max)) is not None:
+            yield part
+            return
         if len(data) <= WHOLE_BYTES_MAX or not 0 <= count <= RECORDS_PER_BATCH_MAX:
             yield self._parse(data, count)
             return
         last_offset = -1
-        for run, run_count in record_runs(data, count=count, skipped=start_offset - self.base_offset):
+        for run, run_count in record_runs(data, count=count, skipped=skipped):
             records = self._parse(run, run_count)
             if records and records[0].offset <= last_offset:
                 raise RefusedError(ErrorCode.INVALID_RECORD, "the offsets of the records do not rise")
@@ -213,6 +214,15 @@ class RecordBatch:
         data = bytes(memoryview(self.source)[self.position + HEADER_BYTES : self.position + self.size_bytes])
         compression = self.compression
         return decompress(compression, data) if compression else data
+
+    def _parse_part(self, data: bytes, skipped: int, count_max: int) -> list[Record] | None:
+        """None if the part is large or invalid: parsing all runs bounds the work, and finds the reason."""
+        count, offsets = self.record_count, self.last_offset_delta + 1
+        try:
+            part = cut_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max)
+            return None if part is None else self._parse(*part)
+        except (IndexError, RefusedError):
+            return None
 
     def _parse(self, data: bytes, count: int) -> list[Record]:
         return parse_records(

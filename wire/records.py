@@ -7,8 +7,9 @@ value has length -1. Malformed records raise RefusedError(INVALID_RECORD).
 This is the hot path of the HTTP API, so common records are parsed inline, and others field by field in `_parse_record`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice, repeat
 from operator import le
 from typing import Final, NamedTuple
@@ -38,6 +39,8 @@ class TooManyHeadersError(Exception):
         self.offset_delta = offset_delta
 
 
+_new_record: Final[Callable[[Iterable[object]], Record]] = partial(tuple.__new__, Record)
+"""`Record._make` without a call of Python code."""
 RECORD_BYTES_MIN: Final = 7
 # One compressed MiB can hold ten million empty records, whose objects would take gigabytes. Brokers refuse to store
 # larger batches, so every stored one can be parsed.
@@ -45,6 +48,8 @@ RECORDS_PER_BATCH_MAX: Final = 1 << 19
 RUN_BYTES: Final = 32 * 1024
 RUN_HEADERS_MAX: Final = 1 << 15
 """Of a record in a run: they can't be parsed in steps, and a compressed batch of some KiB can hold millions."""
+WHOLE_BYTES_MAX: Final = 2 * RUN_HEADERS_MAX
+"""More bytes of records could take too long to parse at once: a header may have only two."""
 TIMESTAMP_MAX: Final = 1 << 62  # also for deltas: sums of two stay within Kafka's 64 bits
 _TABLE_SIZE: Final = 8192  # varints of at most two bytes
 _REACH_BYTES: Final = 160  # at least the 138 bytes that the inline parser may read beyond a misread record
@@ -172,9 +177,11 @@ def parse_records(
         raise invalid(f"the batch's base timestamp {base_timestamp} is out of range")
     try:
         records, position = _parse_plain_records(data, count, base_offset, base_timestamp)
-        position = _parse_common_records(data, count, base_offset, base_timestamp, position=position, records=records)
+        position = _parse_common_records(
+            data, count, base_offset, base_timestamp, position=position, data_end=len(data), records=records
+        )
         while len(records) < count:
-            record, position = _parse_record(data, position, base_offset, base_timestamp)
+            record, position = _parse_record(data, position, len(data), base_offset, base_timestamp)
             records.append(record)
     except IndexError:
         raise invalid("the records end inside a record") from None
@@ -227,6 +234,73 @@ def _offset_delta_and_headers_count(data: bytes, position: int) -> tuple[int, in
     return offset_delta, read_varint(data, position)[0]
 
 
+def cut_records(data: bytes, *, count: int, offsets: int, skipped: int, count_max: int) -> tuple[bytes, int] | None:
+    """Return up to `count_max` of `count` records, from the offset delta `skipped` on, and their number.
+
+    `offsets`: those of the batch, with or without a record. None if the part is too large to parse at once, or is
+    likely to be. Raises IndexError or RefusedError.
+    """
+    if not 0 < count <= min(offsets, RECORDS_PER_BATCH_MAX):
+        return None
+    passed = min(max(skipped - (offsets - count), 0), count)  # so many come before, wherever the holes are
+    if min(count_max, count - passed) * len(data) > count * WHOLE_BYTES_MAX:
+        return None
+    position = _skip_records(data, 0, passed)
+    while passed < min(count, skipped) and _offset_delta_at(data, position) < skipped:
+        position, passed = _skip_records(data, position, 1), passed + 1
+    taken = min(count_max, count - passed)
+    end = len(data) if passed + taken == count else _skip_records(data, position, taken)
+    return (data[position:end], taken) if end - position <= WHOLE_BYTES_MAX else None
+
+
+def _skip_records(data: bytes, position: int, count: int) -> int:
+    """Return the end of `count` records, by their lengths alone. Raises IndexError or RefusedError."""
+    for _ in range(count):
+        length = data[position]
+        if length <= 0x7F:
+            position += 1 + (length >> 1)
+        elif (high := data[position + 1]) <= 0x7F:
+            position += (length >> 1) + (high << 6) - 62  # two bytes, less the 64 of the bit that continues the first
+        else:
+            length, position = read_varint(data, position)
+            position += abs(length)
+    return position
+
+
+def _offset_delta_at(data: bytes, position: int) -> int:
+    """Return the offset delta of the record at `position`. Raises IndexError or RefusedError."""
+    _, position = read_varint(data, read_varint(data, position)[1] + 1, bytes_max=10)
+    return read_varint(data, position)[0]
+
+
+def parse_in_place(
+    data: bytes, position: int, end: int, *, count: int, base_offset: int, base_timestamp: int, records: list[Record]
+) -> bool:
+    """Append the records that fill `data` from `position` to `end` and have all offsets from `base_offset` on.
+
+    This costs less than `parse_records` for a few records, and copies nothing else. If the records are not such, it
+    returns False and appends none: `parse_records` has the reason.
+    """
+    first = len(records)
+    try:
+        position = _parse_common_records(
+            data, first + count, base_offset, base_timestamp, position=position, data_end=end, records=records
+        )
+        while len(records) < first + count:
+            record, position = _parse_record(data, position, end, base_offset, base_timestamp)
+            records.append(record)
+    except (IndexError, RefusedError):
+        position = -1
+    if position == end and -TIMESTAMP_MAX <= base_timestamp <= TIMESTAMP_MAX:
+        at = 0
+        while at < count and records[first + at][0] == base_offset + at:
+            at += 1
+        if at == count:
+            return True
+    del records[first:]
+    return False
+
+
 def _check_offsets(offsets: list[int], first: int, last: int) -> None:
     """Raise RefusedError unless the offsets rise, with or without gaps, and are within the batch."""
     if offsets and not first <= offsets[0] <= offsets[-1] <= last:
@@ -269,14 +343,21 @@ def _parse_plain_records(data: bytes, count: int, base_offset: int, base_timesta
     fields = zip(
         range(base_offset, base_offset + len(values)), repeat(base_timestamp), repeat(None), values, repeat(())
     )
-    return list(map(Record._make, fields)), position
+    return list(map(_new_record, fields)), position
 
 
 def _parse_common_records(
-    data: bytes, count: int, base_offset: int, base_timestamp: int, *, position: int, records: list[Record]
+    data: bytes,
+    count: int,
+    base_offset: int,
+    base_timestamp: int,
+    *,
+    position: int,
+    data_end: int,
+    records: list[Record],
 ) -> int:
     """Append to `records` up to `count`, or until few bytes are left; returns the end of the last one."""
-    add, make = records.append, Record._make
+    add, make = records.append, _new_record
     last_safe_position = len(data) - _REACH_BYTES
     for _ in range(count - len(records)):
         if position > last_safe_position:
@@ -319,9 +400,9 @@ def _parse_common_records(
             or offset & ~0x1FFFFE
             or (key_size & ~0x7E and key_size != 1)
             or tail >= end
-            or end > len(data)
+            or end > data_end
         ):
-            record, position = _parse_record(data, position, base_offset, base_timestamp)
+            record, position = _parse_record(data, position, data_end, base_offset, base_timestamp)
         else:
             headers = _parse_headers(data, tail, end) if tail + 1 != end or data[tail] else ()
             timestamp_ms = base_timestamp + ((delta >> 1) ^ -(delta & 1))
@@ -331,12 +412,14 @@ def _parse_common_records(
     return position
 
 
-def _parse_record(data: bytes, position: int, base_offset: int, base_timestamp: int) -> tuple[Record, int]:
+def _parse_record(
+    data: bytes, position: int, data_end: int, base_offset: int, base_timestamp: int
+) -> tuple[Record, int]:
     """Parse any record; returns it and its end. Raises IndexError if `data` ends inside a varint."""
     length, position = read_varint(data, position)
     end = position + length
-    if length < RECORD_BYTES_MIN - 1 or end > len(data):
-        raise invalid(f"a record claims {length} bytes, {len(data) - position} are left")
+    if length < RECORD_BYTES_MIN - 1 or end > data_end:
+        raise invalid(f"a record claims {length} bytes, {data_end - position} are left")
     timestamp_delta, position = read_varint(data, position + 1, bytes_max=10)
     if not -TIMESTAMP_MAX <= timestamp_delta <= TIMESTAMP_MAX:
         raise invalid(f"a record's timestamp delta {timestamp_delta} is out of range")
@@ -344,7 +427,7 @@ def _parse_record(data: bytes, position: int, base_offset: int, base_timestamp: 
     key, position = _read_bytes(data, position, end, "key")
     value, position = _read_bytes(data, position, end, "value")
     headers = _parse_headers(data, position, end)
-    return Record(base_offset + offset_delta, base_timestamp + timestamp_delta, key, value, headers), end
+    return _new_record((base_offset + offset_delta, base_timestamp + timestamp_delta, key, value, headers)), end
 
 
 def _read_bytes(data: bytes, position: int, end: int, field: str) -> tuple[bytes | None, int]:

@@ -23,10 +23,11 @@ from api.http.protocol.media import (
     negotiate,
 )
 from api.http.protocol.replies import body_reply, json_reply
+from api.http.reads.batch_records import records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import fetch_batches
 from api.http.reads.partition_records import MAX_INT32, ReadQuery, fetch_query_of
-from api.http.reads.record_rendering import convert_records, records_in, records_packed, records_v2
+from api.http.reads.record_rendering import convert_records, records_packed, records_v2
 from api.http.routing.context import context_of, now_ms
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
@@ -180,5 +181,4 @@ async def get_records(request: web.Request) -> web.StreamResponse:
             runs, next_offset, where, lambda some: records_v2(some, *where, as_base64=as_base64)
         )
         body = _encode(records)
-    headers = batches._replace(next_offset=next_offset).headers(context)
-    return body_reply(body, content_type=media_type, headers=headers)
+    return body_reply(body, content_type=media_type, headers=batches.headers(context, next_offset))

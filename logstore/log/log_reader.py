@@ -150,7 +150,8 @@ def _read_batches(
         segment.read_ahead(ahead_bytes, position + data_bytes)
     while True:
         data = segment.read_at(data_bytes, position)
-        size_bytes, next_offset, _, _ = measures = _measure_batches(data, position, end, request, segment=segment)
+        measures = _measure_batches(data, position, end, request, segment=segment)
+        size_bytes, next_offset = measures[0], measures[1]
         if data_bytes == bytes_max or next_offset >= enough_offset:
             break
         data_bytes = min(GROWTH * data_bytes, bytes_max)

@@ -191,7 +191,7 @@ def one_field_at_a_time(data: bytes, count: int):
     records, position = [], 0
     try:
         for _ in range(count):
-            record, position = _parse_record(data, position, 0, 0)
+            record, position = _parse_record(data, position, len(data), 0, 0)
             records.append(record)
     except (RefusedError, IndexError):
         return None

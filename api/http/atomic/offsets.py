@@ -17,8 +17,8 @@ from api.http.consumers.instances import Instances
 from api.http.protocol.errors import DAMAGED, ApiError, bad_request, topic_not_found
 from api.http.protocol.group_errors import OFFSET_MOVED, coordinator_error, group_not_empty, instance_not_found
 from api.http.protocol.in_flight import count_request_bytes
+from api.http.reads.batch_records import records_in
 from api.http.reads.leader_reads import FetchQuery, fetch_batches
-from api.http.reads.record_rendering import records_in
 from api.http.routing.context import Context
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal

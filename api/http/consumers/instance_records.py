@@ -25,18 +25,9 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, negotiate
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
+from api.http.reads.batch_records import Allowance, RecordRuns, records_in
 from api.http.reads.partition_records import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
-from api.http.reads.record_rendering import (
-    FORMATS,
-    Allowance,
-    FormatName,
-    RecordRuns,
-    convert_records,
-    records_in,
-    records_packed,
-    records_v2,
-    records_v3,
-)
+from api.http.reads.record_rendering import FORMATS, FormatName, convert_records, records_packed, records_v2, records_v3
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import while_connected
 from api.http.routing.declared_input import query_of

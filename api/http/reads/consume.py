@@ -22,18 +22,12 @@ from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.replies import body_reply
+from api.http.reads.batch_records import Allowance, records_in
 from api.http.reads.isolation import Isolation, IsolationQuery
 from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, RecordsLeft, fetch_batches
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
-from api.http.reads.record_rendering import (
-    Allowance,
-    FetchedRecord,
-    Form,
-    convert_records,
-    records_in,
-    records_v3,
-)
+from api.http.reads.record_rendering import FetchedRecord, Form, convert_records, records_v3
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.paths import check_partition, find_partition, find_topic

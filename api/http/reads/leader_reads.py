@@ -112,11 +112,12 @@ class Batches(NamedTuple):
         """Whether the reader gets further, if only past markers or aborted records."""
         return self.next_offset > self.start_offset
 
-    def headers(self, context: Context) -> dict[str, str]:
+    def headers(self, context: Context, next_offset: int) -> dict[str, str]:
+        """Return the headers of an answer whose reader goes on at `next_offset`."""
         return {
             **leader_headers(context, self.leader),
-            NEXT_OFFSET: str(self.next_offset),
-            UP_TO_DATE: "true" if self.next_offset >= self.end_offset else "false",
+            NEXT_OFFSET: str(next_offset),
+            UP_TO_DATE: "true" if next_offset >= self.end_offset else "false",
             START_OFFSET: str(self.start_offset),
             HIGH_WATERMARK: str(self.high_watermark),
             LAST_STABLE_OFFSET: str(self.last_stable_offset),
@@ -171,8 +172,8 @@ async def fetch_batches(
     answer_by_s: float | None = None,
 ) -> Batches:
     """Fetch from the leader. `answer_by_s`: a deadline on the loop's clock, by default from the fetch's timeout."""
-    if wanted.max_bytes:
-        max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max)
+    max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max)
+    if max_bytes and (max_bytes < wanted.max_bytes or max_bytes < wanted.min_bytes):
         wanted = wanted._replace(max_bytes=max_bytes, min_bytes=min(wanted.min_bytes, max_bytes))
     now_s = asyncio.get_running_loop().time
     grace_s = context.settings.fetch_timeout_s
@@ -191,6 +192,8 @@ async def fetch_batches(
         return await _fetch_remotely(target, leader, in_time(), left_s)
 
     def in_time() -> FetchQuery:
+        if not wanted.timeout_ms:
+            return wanted
         left_ms = max(int((answer_by_s - grace_s - now_s()) * 1000) + 1, 0)
         return wanted._replace(timeout_ms=min(wanted.timeout_ms, left_ms))
 

@@ -12,6 +12,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
+from api.http.reads.batch_records import records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
@@ -19,7 +20,6 @@ from api.http.reads.record_rendering import (
     FetchedRecords,
     PackedFetchedRecords,
     convert_records,
-    records_in,
     records_packed,
     records_v3,
 )
@@ -122,7 +122,9 @@ def _answer(
 ) -> web.StreamResponse:
     request_bytes().reserve_answer(len(batches.data))
     if media_type == RECORD_BATCH:
-        return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=batches.headers(context))
+        return body_reply(
+            bytes(batches.data), content_type=RECORD_BATCH, headers=batches.headers(context, batches.next_offset)
+        )
     runs, next_offset = records_in(batches, max_records=query.max_records or MAX_INT32)
     bounds = batches.high_watermark, batches.last_stable_offset, batches.log_start_offset
     if media_type == MSGPACK:
@@ -132,5 +134,4 @@ def _answer(
         records, next_offset = convert_records(runs, next_offset, where, lambda some: records_v3(some, where[1], form))
         as_lines = media_type == NDJSON
         body = _encode_lines(records) if as_lines else _encode_json(FetchedRecords(records, next_offset, *bounds))
-    headers = batches._replace(next_offset=next_offset).headers(context)
-    return body_reply(body, content_type=media_type, headers=headers)
+    return body_reply(body, content_type=media_type, headers=batches.headers(context, next_offset))

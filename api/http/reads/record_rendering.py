@@ -1,37 +1,21 @@
-"""Convert record batches to JSON or MessagePack.
+"""Convert records to JSON or MessagePack.
 
 The formats of keys and values are `auto` (text if the bytes are valid UTF-8, otherwise base64), `string`, `json` and
 `binary`. Refuses (422, naming topic, partition and offset) `json` for a value that is not JSON, and `string` for one
-that is not UTF-8, and any format for a record with too many headers. Refuses (500) a batch whose records cannot be
-decoded: it may have been appended unread. These errors have `next_offset`, from which to continue. They are raised only
-for the first record of an answer; an error further on ends the answer before it.
+that is not UTF-8. The error has `next_offset`, from which to continue. It is raised only for the first record of an
+answer; a record further on ends the answer before it.
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from operator import attrgetter
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
-from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_error
-from api.http.protocol.media import RECORD_BATCH
-from api.http.reads.leader_reads import Batches
-from wire.errors import RefusedError
-from wire.record_batch import Record, RecordBatch, iterate_batches
-from wire.records import RUN_HEADERS_MAX, TooManyHeadersError
-
-TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
-ANSWER_WEIGHT_MAX: Final = 10_000
-"""What is converted for one answer, within a few hundredths of a second."""
-VALUE_BYTES_A_WEIGHT: Final = 512
-BATCH_WEIGHT: Final = 4
-_HEADERS: Final = attrgetter("headers")
-_VALUE: Final = attrgetter("value")
-CREATE_TIME: Final = "CREATE_TIME"
-LOG_APPEND_TIME: Final = "LOG_APPEND_TIME"
-
+from api.http.protocol.errors import SERIALIZATION, ApiError
+from api.http.reads.batch_records import RecordRuns, TimestampType
+from wire.record_batch import Record
 
 # None of these can be part of a reference cycle, so the garbage collector can skip them: there are thousands.
 
@@ -121,8 +105,6 @@ class PackedFetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 
 Form: TypeAlias = Callable[[bytes, int], FetchedData]
-RecordRuns: TypeAlias = list[tuple[TimestampType, list[Record]]]
-"""Records with their timestamp type, batch by batch."""
 Output = TypeVar("Output")
 _raw_decoder: Final = msgspec.json.Decoder(Raw)
 
@@ -209,69 +191,6 @@ FormatName: TypeAlias = Literal["auto", "string", "json", "binary"]
 FORMATS: Final[dict[str, Form]] = {"auto": as_auto, "string": as_string, "json": as_json, "binary": as_binary}
 
 
-class Allowance:
-    """How much more one answer may have. A record counts 1, and so do each header and each 512 bytes of a value."""
-
-    __slots__ = ("left",)
-
-    def __init__(self) -> None:
-        self.left = ANSWER_WEIGHT_MAX
-
-    def take(self, records: list[Record]) -> None:
-        self.left -= len(records) + sum(map(len, map(_HEADERS, records)))
-        self.left -= sum(map(len, filter(None, map(_VALUE, records)))) // VALUE_BYTES_A_WEIGHT
-
-
-def records_in(batches: Batches, *, max_records: int, allowance: Allowance | None = None) -> tuple[RecordRuns, int]:
-    """Return up to `max_records` records from `start_offset` on, and the offset from which to continue.
-
-    Returns fewer once the allowance is used up, which the partitions of one answer share.
-    """
-    runs: RecordRuns = []
-    left, allowance = max_records, allowance or Allowance()
-    start = batches.start_offset
-    for batch in iterate_batches(batches.data):
-        if batch.last_offset < start:
-            continue
-        following = max(batch.base_offset, start)
-        if left == 0 or allowance.left <= 0:  # not earlier: the reader gets past the markers after its last record
-            return runs, following
-        try:
-            for run in batch.record_runs(start):
-                records = [record for record in run if record.offset >= start] if batch.base_offset < start else run
-                if not records:
-                    continue
-                if left == 0 or allowance.left <= 0:
-                    return runs, following
-                taken = records[:left]
-                runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, taken))
-                left, following = left - len(taken), taken[-1].offset + 1
-                allowance.take(taken)
-                if len(taken) < len(records):
-                    return runs, following
-        except (RefusedError, TooManyHeadersError) as refused:
-            if runs:  # the next fetch starts at the damage and reports it
-                return runs, following
-            raise _unreadable_batch_error(batch, refused) from None
-        allowance.left -= BATCH_WEIGHT
-    return runs, batches.next_offset
-
-
-def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError | TooManyHeadersError) -> ApiError:
-    if isinstance(refused, TooManyHeadersError):
-        offset = batch.base_offset + refused.offset_delta
-        message = (
-            f"the record at offset {offset} has more than {RUN_HEADERS_MAX} headers: read on at offset {offset + 1}, or"
-            f" take the bytes with Accept: {RECORD_BATCH}"
-        )
-        return ApiError(422, SERIALIZATION, message, details={"offset": offset, "next_offset": offset + 1})
-    message = (
-        f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; read on at offset"
-        f" {batch.next_offset}, or take the bytes with Accept: {RECORD_BATCH}"
-    )
-    return damaged_range_error(message, batch.base_offset, batch.next_offset)
-
-
 _NO_HEADERS: Final[list[FetchedHeader]] = []
 
 
@@ -280,7 +199,12 @@ def _headers(record: Record) -> list[FetchedHeader]:
 
 
 def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedRecord]:
-    if isinstance(form, DecodedForm):
+    if form is as_auto or form is as_string:
+        try:
+            return _records_as_text(runs, partition)
+        except UnicodeDecodeError:
+            pass  # the form decides for each key and value
+    elif isinstance(form, DecodedForm):
         runs = [(kind, [form.decode(record) for record in records]) for kind, records in runs]
     return [
         FetchedRecord(
@@ -291,6 +215,23 @@ def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedReco
             [FetchedHeader(name, content) for name, content in headers] if headers else _NO_HEADERS,
             None if key is None else form(key, offset),
             None if value is None else form(value, offset),
+        )
+        for timestamp_type, records in runs
+        for offset, timestamp, key, value, headers in records
+    ]
+
+
+def _records_as_text(runs: RecordRuns, partition: int) -> list[FetchedRecord]:
+    """The usual case, without a call for each key and value."""
+    return [
+        FetchedRecord(
+            partition,
+            offset,
+            timestamp,
+            timestamp_type,
+            [FetchedHeader(name, content) for name, content in headers] if headers else _NO_HEADERS,
+            None if key is None else FetchedData("STRING", key.decode()),
+            None if value is None else FetchedData("STRING", value.decode()),
         )
         for timestamp_type, records in runs
         for offset, timestamp, key, value, headers in records

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from api.http.reads.record_rendering import RecordRuns, records_in
+from api.http.reads.batch_records import RecordRuns, records_in
 from metadata.integers import MAX_INT64
 from wire.compression import Compression, decompress
 from wire.errors import RefusedError

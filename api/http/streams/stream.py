@@ -21,16 +21,10 @@ from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
 from api.http.protocol.sending import check_connected
+from api.http.reads.batch_records import RecordRuns, records_in
 from api.http.reads.leader_reads import LATEST
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
-from api.http.reads.record_rendering import (
-    DecodedForm,
-    Form,
-    RecordRuns,
-    convert_records,
-    records_in,
-    records_v3,
-)
+from api.http.reads.record_rendering import DecodedForm, Form, convert_records, records_v3
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic

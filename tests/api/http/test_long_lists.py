@@ -3,7 +3,7 @@
 import pytest
 
 from api.http.protocol import json_guard, long_lists
-from api.http.reads import record_rendering
+from api.http.reads import batch_records
 from wire.record_batch import Compression, build_batch
 from wire.records import RUN_HEADERS_MAX
 
@@ -65,7 +65,7 @@ async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encod
 
 
 async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
-    monkeypatch.setattr(record_rendering, "ANSWER_WEIGHT_MAX", 100)
+    monkeypatch.setattr(batch_records, "ANSWER_WEIGHT_MAX", 100)
     await api.topic()
     values = [f"{number:100}" for number in range(3000)]
     await api("POST", "/topics/t", json={"records": [{"value": value} for value in values]})

@@ -1,0 +1,157 @@
+"""Take the records of one answer out of the batches of a fetch, and parse no others.
+
+Refuses (422) a record with too many headers, and (500) a batch whose records cannot be decoded: it may have been
+appended unread. Both errors have `next_offset`, from which to continue. They are raised only for the first record of an
+answer; an error further on ends the answer before it.
+"""
+
+import struct
+from operator import attrgetter
+from typing import Final, Literal, TypeAlias
+
+from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_error
+from api.http.protocol.media import RECORD_BATCH
+from api.http.reads.leader_reads import Batches
+from wire.errors import RefusedError
+from wire.record_batch import (
+    CODEC_MASK,
+    HEADER_BYTES,
+    LENGTH_END,
+    LOG_APPEND_TIME_BIT,
+    Record,
+    RecordBatch,
+    read_header,
+)
+from wire.records import RUN_HEADERS_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, parse_in_place
+
+TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
+ANSWER_WEIGHT_MAX: Final = 10_000
+"""What is converted for one answer, within a few hundredths of a second."""
+VALUE_BYTES_A_WEIGHT: Final = 512
+BATCH_WEIGHT: Final = 4
+_HEADERS: Final = attrgetter("headers")
+_VALUE: Final = attrgetter("value")
+CREATE_TIME: Final = "CREATE_TIME"
+LOG_APPEND_TIME: Final = "LOG_APPEND_TIME"
+SMALL_BATCH_RECORDS: Final = 16
+"""Batches with at most so many records are parsed in place, which has the least cost for each batch."""
+# base_offset batch_length attributes last_offset_delta base_timestamp record_count
+_HEADER: Final = struct.Struct(">qi9xhiq22xi")
+_HeaderFields = tuple[int, int, int, int, int, int]
+
+RecordRuns: TypeAlias = list[tuple[TimestampType, list[Record]]]
+"""Records with their timestamp type, in the order of their offsets."""
+
+
+class Allowance:
+    """How much more one answer may have. A record counts 1, and so do each header and each 512 bytes of a value."""
+
+    __slots__ = ("left",)
+
+    def __init__(self) -> None:
+        self.left = ANSWER_WEIGHT_MAX
+
+
+def _weight(records: list[Record]) -> int:
+    value_bytes = sum(map(len, filter(None, map(_VALUE, records))))
+    return len(records) + sum(map(len, map(_HEADERS, records))) + value_bytes // VALUE_BYTES_A_WEIGHT
+
+
+def records_in(batches: Batches, *, max_records: int, allowance: Allowance | None = None) -> tuple[RecordRuns, int]:
+    """Return up to `max_records` records from `start_offset` on, and the offset from which to continue.
+
+    Returns fewer once the allowance is used up, which the partitions of one answer share.
+    """
+    runs: RecordRuns = []
+    left, allowance = max_records, allowance or Allowance()
+    data, start, position = bytes(batches.data), batches.start_offset, 0
+    while position < len(data):
+        small, position = _take_small_batches(data, position, start, left, allowance)
+        if small:
+            runs.append((CREATE_TIME, small))
+            left -= len(small)
+        if position == len(data) or (batch := read_header(data, position)) is None:
+            break
+        position += batch.size_bytes
+        if batch.last_offset >= start:
+            left, following = _take_batch(batch, max(batch.base_offset, start), left, allowance, runs)
+            if following is not None:
+                return runs, following
+    return runs, batches.next_offset
+
+
+def _take_small_batches(
+    data: bytes, position: int, start: int, left: int, allowance: Allowance
+) -> tuple[list[Record], int]:
+    """Parse the small, plain batches from `position` on that the answer takes whole; returns their records and end."""
+    records: list[Record] = []
+    unpack, last_position, weight_left = _HEADER.unpack_from, len(data) - HEADER_BYTES, allowance.left
+    while position <= last_position and weight_left > 0:
+        header: _HeaderFields = unpack(data, position)
+        base_offset, length, attributes, last_delta, base_timestamp, count = header
+        end = position + LENGTH_END + length
+        if attributes & (CODEC_MASK | LOG_APPEND_TIME_BIT) or base_offset < start or end > len(data):
+            break
+        if length > WHOLE_BYTES_MAX or not (0 < count == last_delta + 1 <= SMALL_BATCH_RECORDS and count <= left):
+            break
+        if not parse_in_place(
+            data,
+            position + HEADER_BYTES,
+            end,
+            count=count,
+            base_offset=base_offset,
+            base_timestamp=base_timestamp,
+            records=records,
+        ):
+            break
+        if count == 1:
+            _, _, _, value, headers = records[-1]
+            weight_left -= BATCH_WEIGHT + 1 + len(headers) + (len(value) // VALUE_BYTES_A_WEIGHT if value else 0)
+        else:
+            weight_left -= BATCH_WEIGHT + _weight(records[-count:])
+        position, left = end, left - count
+    allowance.left = weight_left
+    return records, position
+
+
+def _take_batch(
+    batch: RecordBatch, start: int, left: int, allowance: Allowance, runs: RecordRuns
+) -> tuple[int, int | None]:
+    """Append records from `start` on to `runs`; returns how many remain to take, and where a full answer ends."""
+    following = start
+    if left == 0 or allowance.left <= 0:  # not earlier: the reader gets past the markers after its last record
+        return left, following
+    try:
+        for run in batch.record_runs(start, left + 1):  # one more shows that the answer ends inside the batch
+            records = [record for record in run if record.offset >= start] if run and run[0].offset < start else run
+            if not records:
+                continue
+            if left == 0 or allowance.left <= 0:
+                return left, following
+            taken = records[:left]
+            runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, taken))
+            left, following = left - len(taken), taken[-1].offset + 1
+            allowance.left -= _weight(taken)
+            if len(taken) < len(records):
+                return left, following
+    except (RefusedError, TooManyHeadersError) as refused:
+        if runs:  # the next fetch starts at the damage and reports it
+            return left, following
+        raise _unreadable_batch_error(batch, refused) from None
+    allowance.left -= BATCH_WEIGHT
+    return left, None
+
+
+def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError | TooManyHeadersError) -> ApiError:
+    if isinstance(refused, TooManyHeadersError):
+        offset = batch.base_offset + refused.offset_delta
+        message = (
+            f"the record at offset {offset} has more than {RUN_HEADERS_MAX} headers: read on at offset {offset + 1}, or"
+            f" take the bytes with Accept: {RECORD_BATCH}"
+        )
+        return ApiError(422, SERIALIZATION, message, details={"offset": offset, "next_offset": offset + 1})
+    message = (
+        f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; read on at offset"
+        f" {batch.next_offset}, or take the bytes with Accept: {RECORD_BATCH}"
+    )
+    return damaged_range_error(message, batch.base_offset, batch.next_offset)
