@@ -6,6 +6,7 @@ has the limits of an integer. Refuses (400, naming the parameter) unknown, repea
 
 from __future__ import annotations
 
+import re
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import unquote, unquote_to_bytes
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
+_IS_PLAIN: Final = re.compile(r"[\w=&,.-]*", re.ASCII).fullmatch
 
 
 class Query(Struct, kw_only=True):
@@ -40,7 +42,7 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
     values: dict[str, Any] = {}
     if raw:  # most requests have no query, and parsing one costs microseconds
         readers = _readers(kind)
-        for name, text in request.query.items():
+        for name, text in _pairs(raw) if _IS_PLAIN(raw) else request.query.items():
             if name in values:
                 raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
             if name not in readers:
@@ -51,6 +53,11 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
     except TypeError:
         missing = [name for name, field in fields_of(kind).items() if field.required and name not in values]
         raise bad_request(f"the query must have {' and '.join(missing)}") from None
+
+
+def _pairs(raw: str) -> list[tuple[str, str]]:
+    """Split a query without escapes, at a third of the cost of `request.query`."""
+    return [pair.partition("=")[::2] for pair in raw.split("&") if pair]
 
 
 def check_no_query(request: web.Request) -> None:

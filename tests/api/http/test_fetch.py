@@ -7,6 +7,7 @@ import time
 
 import msgpack
 import pytest
+from yarl import URL
 
 from tests.api.http.conftest import quick
 from tests.api.http.sent_batches import BATCHES, PATH, send
@@ -379,3 +380,12 @@ class TestConsume:
         answer = await api("POST", self.PATH, json=body)
         assert status == answer.status, answer
         assert word in answer.body["message"]
+
+
+@pytest.mark.parametrize("query", ["offset=1&max_records=1", "&offset=1&&max_records=1&", "off%73et=%31&max_records=1"])
+async def test_a_query_means_the_same_with_and_without_escapes(api, query):
+    await api.topic()
+    await send(api, b"a", b"b", b"c")
+    url = URL(api.cluster.url(f"{PATH}?{query}"), encoded=True)
+    async with api.cluster.client.get(url) as answer:
+        assert [1] == [record["offset"] for record in (await answer.json())["records"]]
