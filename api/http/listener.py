@@ -168,7 +168,7 @@ class GuardedConnection(PinnedConnection):
         """Send the answer; in JSON also where aiohttp refuses a request by itself (an unknown `Expect`)."""
         if type(resp) is web.Response:
             is_for_page = "Origin" in request.headers or self._context.settings.allowed_origins  # `cross_origin.py`
-            if not (is_for_page or resp.prepared) and self.send_at_once(request, resp):
+            if not is_for_page and self.send_at_once(request, resp):
                 return resp, False
         elif isinstance(resp, web.HTTPException):
             resp = error_reply(ApiError(resp.status, resp.status, resp.text or resp.reason))

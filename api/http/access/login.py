@@ -125,16 +125,21 @@ async def _by_token(node: Node, token: str, host: str) -> Login:
 def _by_certificate(node: Node, request: web.Request, principal_of: Callable[[bytes], str] | None, host: str) -> Login:
     challenge = challenge_of(node)
     if principal_of is None:
-        return Login(Identity(ANONYMOUS, host), challenge)
+        return _anonymous(host, challenge)
     tls = None if request.transport is None else request.transport.get_extra_info("ssl_object")
     certificate = None if tls is None else tls.getpeercert(binary_form=True)
     if certificate is None:
-        return Login(Identity(ANONYMOUS, host), challenge)
+        return _anonymous(host, challenge)
     try:
         return Login(Identity(_mapped(principal_of, certificate), host), challenge)
     except UnmappedCertificateError as error:
         node.audit.login_failed(FailedLogin(host, "HTTP", "certificate", None, str(error)))
         raise not_authenticated(str(error), challenge or BASIC) from None
+
+
+@lru_cache(maxsize=1024)
+def _anonymous(host: str, challenge: str) -> Login:
+    return Login(Identity(ANONYMOUS, host), challenge)
 
 
 @lru_cache(maxsize=1024)

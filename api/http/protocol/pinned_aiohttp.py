@@ -2,6 +2,7 @@
 
 `pyproject.toml` allows aiohttp up to the newest minor release with which these names were tested.
 """
+# ruff: noqa: SLF001 - private names are the purpose of this module
 
 from typing import Any, Final, TypeVar
 
@@ -43,15 +44,15 @@ class PinnedConnection(web.RequestHandler):
 
         The usual one has status 200 and a body, and keeps its HTTP/1.1 connection open. No signal is sent for it.
         """
-        body, headers, transport = response.body, response.headers, self.transport
+        body, headers, transport = response._body, response._headers, self.transport
         is_usual = (
-            response.status == 200
+            response._status == 200
             and type(body) is bytes
             and len(body) <= AT_ONCE_BYTES_MAX
-            and response.keep_alive is None
-            and request.keep_alive
-            and request.version == HttpVersion11
-            and request.method != hdrs.METH_HEAD
+            and response._keep_alive is None  # neither closed by force, nor sent already
+            and not request._message.should_close
+            and request._version == HttpVersion11
+            and request._method != hdrs.METH_HEAD
             and hdrs.CONTENT_TYPE in headers
             and hdrs.CONNECTION not in headers
         )
@@ -62,7 +63,7 @@ class PinnedConnection(web.RequestHandler):
         headers[hdrs.DATE] = rfc822_formatted_time()
         headers[hdrs.SERVER] = SERVER_SOFTWARE
         transport.write(_serialize_headers("HTTP/1.1 200 OK", headers) + body)
-        response._keep_alive = True  # noqa: SLF001 - see above
+        response._keep_alive = True
         return True
 
 
@@ -70,9 +71,9 @@ def new_request(
     app: web.Application, kind: type[AnyRequest], message: RawRequestMessage, connection: tuple[Any, ...]
 ) -> AnyRequest:
     """Create a request as aiohttp's `AppRunner` does, but of another class."""
-    request: AnyRequest = app._make_request(message, *connection, _cls=kind)  # type: ignore[assignment,misc]  # noqa: SLF001 - see above
+    request: AnyRequest = app._make_request(message, *connection, _cls=kind)  # type: ignore[assignment,misc]  # it returns `_cls`
     return request
 
 
 def set_match(request: web.Request, match_info: web.UrlMappingMatchInfo) -> None:
-    request._match_info = match_info  # noqa: SLF001 - see above
+    request._match_info = match_info

@@ -1,8 +1,8 @@
 """Choose partitions for records: by key, or one partition for all records of a request without keys.
 
 Records without keys stay together, because a batch costs as much as a single record; the next request takes the next
-partition that has a leader (Kafka's sticky partitioner, KIP-480). Keys map to the same partitions as in Kafka's
-clients.
+partition that has a leader (Kafka's sticky partitioner, KIP-480). Small requests that arrive together count as one
+(`writes/joined_writes.py`). Keys map to the same partitions as in Kafka's clients.
 """
 
 from __future__ import annotations
@@ -36,13 +36,6 @@ class PartitionChoice:
                 self._turns[topic.name] = turn % count
                 return turn % count
         return first % count
-
-    def partition_for(self, image: Image, topic: Topic, key: bytes | None) -> int:
-        """Return the partition for the only record of a request."""
-        count = len(topic.partitions)
-        if count == 1:
-            return 0
-        return self.next_partition(image, topic) if key is None else partitions_for_keys([key], count)[0]
 
     def assign(
         self, image: Image, topic: Topic, records: Sequence[RecordFields], named: Sequence[int | None]

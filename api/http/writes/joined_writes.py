@@ -1,6 +1,6 @@
-"""Joins the small writes that wait for one partition in one turn of the loop, so that they become one batch.
+"""Joins the small writes that arrive together for one partition, so that they become one batch.
 
-Nothing waits for further writes. Invariants: offsets follow the order of arrival (S14). Each write gets what it would
+No timer waits for further writes. Invariants: offsets follow the order of arrival (S14). Each write gets what it would
 get alone (S15): if the joined records are refused for what they contain, the writes that may be the cause are appended
 one by one, and the others together again.
 """
@@ -39,6 +39,9 @@ WRITE_BYTES_MAX: Final = 32 * 1024
 """A larger write is a batch of its own, which costs little beside its records."""
 JOINED_BYTES_MAX: Final = 512 * 1024
 JOINED_RECORDS_MAX: Final = 2_000
+BUSY_TURNS: Final = 4
+"""aiohttp takes three turns of the loop from a request's bytes to its handler. While other appends are in flight, a
+batch stays open for so many, so that it also gets the requests that have arrived but are still on that way."""
 
 _Key = tuple[int, int, ProduceOptions, bool]
 
@@ -62,7 +65,24 @@ class JoinedWrites:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._open: dict[_Key, _Joined] = {}
+        self._unkeyed: dict[str, int] = {}
+        """By topic: the partition where writes without keys wait."""
         self._tasks: set[asyncio.Task[None]] = set()
+
+    def unkeyed_partition(self, topic: Topic, options: ProduceOptions, size_bytes: int) -> int:
+        """Return the partition for records without keys, which the caller appends at once.
+
+        A small write goes where earlier ones still wait to be appended, and any other to the next partition.
+        """
+        if len(topic.partitions) == 1:
+            return 0
+        may_join = _may_join(options, size_bytes)
+        partition = self._unkeyed.get(topic.name) if may_join else None
+        if partition is None or partition >= len(topic.partitions):
+            partition = self._context.partition_choice.next_partition(self._context.node.image, topic)
+            if may_join:
+                self._unkeyed[topic.name] = partition
+        return partition
 
     async def append(
         self, topic: Topic, partition: int, records: Sequence[RecordFields], options: ProduceOptions, size_bytes: int
@@ -71,7 +91,7 @@ class JoinedWrites:
 
         `size_bytes` is at least the size of their keys, values and headers.
         """
-        if size_bytes <= WRITE_BYTES_MAX and options.expected_offset is None:
+        if _may_join(options, size_bytes):
             outcome = await self._join(topic, partition, records, options, size_bytes)
             if isinstance(outcome, Exception):
                 raise outcome
@@ -86,23 +106,26 @@ class JoinedWrites:
         # A batch with this node's time is shifted as a whole if the clock is wrong, so other times get another batch.
         newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
         key = topic.topic_id.int, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
-        loop = asyncio.get_running_loop()
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
             joined = self._open[key] = _Joined()
-            task = loop.create_task(self._write(key, topic, joined))  # it begins in the next turn
+            task = asyncio.create_task(self._write(key, topic, joined))  # it begins in the next turn
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        outcome: asyncio.Future[AppendedRecords | Exception | None] = loop.create_future()
+        outcome: asyncio.Future[AppendedRecords | Exception | None] = asyncio.Future()
         joined.writes.append(_Write(records, current_client(), outcome))
         joined.size_bytes += size_bytes
         joined.record_count += len(records)
         return outcome
 
     async def _write(self, key: _Key, topic: Topic, joined: _Joined) -> None:
+        _, partition, options, _ = key
+        for _ in range(BUSY_TURNS if len(self._tasks) > 1 else 0):
+            await asyncio.sleep(0)
+        if self._unkeyed.get(topic.name) == partition:
+            del self._unkeyed[topic.name]
         if self._open.get(key) is joined:
             del self._open[key]
-        _, partition, options, _ = key
         count_request_bytes(self._context.in_flight)
         writes = joined.writes
         try:
@@ -148,6 +171,10 @@ class JoinedWrites:
 
 
 JOINED_WRITES: Final = web.AppKey("joined writes", JoinedWrites)
+
+
+def _may_join(options: ProduceOptions, size_bytes: int) -> bool:
+    return size_bytes <= WRITE_BYTES_MAX and options.expected_offset is None
 
 
 def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_Write]:

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import now_ms
+from api.http.routing.paths import leader_headers
 from api.http.writes.records_v3 import fields_of, receipt_of
-from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, all_written, write
+from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, WriteResult, write
+from wire.partitioner import partitions_for_keys
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -41,13 +43,15 @@ async def write_fields(
     """
     context, topic, options = produce.context, produce.topic, produce.options
     is_plain = options.producer is None and not produce.wants_redirect and body_bytes <= LOOP_KEY_BYTES_MAX
-    if is_plain and (partition is None or partition < len(topic.partitions)):
-        if partition is None:
-            partition = context.partition_choice.partition_for(context.node.image, topic, fields[0])
-        appended = await produce.writes.append(topic, partition, (fields,), options, body_bytes)
-        written = all_written(partition, appended, 1)
-    else:
+    if not is_plain or (partition is not None and partition >= len(topic.partitions)):
         written = await write(produce, [fields], [partition], body_bytes=body_bytes)
         if written.errors:
             raise written.errors[0]
-    return json_reply(receipt_of(produce, written, 0, record, fields), headers=written.headers(context))
+        return json_reply(receipt_of(produce, written, 0, record, fields), headers=written.headers(context))
+    if partition is None and (key := fields[0]) is not None:
+        (partition,) = partitions_for_keys([key], len(topic.partitions))
+    elif partition is None:
+        partition = produce.writes.unkeyed_partition(topic, options, body_bytes)
+    appended = await produce.writes.append(topic, partition, (fields,), options, body_bytes)
+    written = WriteResult((partition,), (appended.base_offset,), (appended.timestamp_ms,), {}, {})
+    return json_reply(receipt_of(produce, written, 0, record, fields), headers=leader_headers(context, appended.leader))

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final
 
-from aiohttp import web
+from aiohttp import hdrs, web
 from msgspec import UNSET, Struct, UnsetType
 
 from api.http.protocol import json_guard
@@ -117,7 +117,7 @@ def _post(produce: Produce, media_type: str, partition: int | None, key: bytes |
 async def _post_json(produce: Produce, partition: int | None) -> web.StreamResponse:
     request, context = produce.request, produce.context
     is_idempotent = produce.options.producer is not None
-    if request.content_length is None and request.can_read_body and not is_idempotent:
+    if hdrs.CONTENT_LENGTH not in request.headers and request.can_read_body and not is_idempotent:
         return await post_stream(produce, partition)
     body = await read_body(request, context.settings)
     if not body:

@@ -129,7 +129,7 @@ async def write(
     if produce.options.producer is not None:
         return await _write_idempotent(produce, records, one_named_partition(named), body_bytes)
     if named.count(None) == len(named) and are_unkeyed(records):
-        partition = context.partition_choice.next_partition(context.node.image, topic)
+        partition = produce.writes.unkeyed_partition(topic, produce.options, body_bytes)
         return await _write_one(produce, partition, records, body_bytes)
     if body_bytes > LOOP_KEY_BYTES_MAX:
         named = await _with_partitions_of_keys(records, named, len(topic.partitions))
@@ -167,7 +167,7 @@ async def _write_one(produce: Produce, partition: int, records: Sequence[RecordF
         if count == 1 or produce.options.expected_offset is not None or not _concerns_single_records(error):
             raise
         return await _write_many(produce, [partition] * count, records, body_bytes)
-    return all_written(partition, appended, count)
+    return _all_written(partition, appended, count)
 
 
 def _concerns_single_records(error: ApiError) -> bool:
@@ -187,10 +187,10 @@ async def _write_idempotent(
     assert producer is not None
     batch = await build_idempotent_batch(context, topic, records, producer, records_bytes_max=body_bytes)
     appended = await append_batches(context, topic, partition, batch, produce.options)
-    return all_written(partition, appended, len(records))
+    return _all_written(partition, appended, len(records))
 
 
-def all_written(partition: int, appended: AppendedRecords, count: int) -> WriteResult:
+def _all_written(partition: int, appended: AppendedRecords, count: int) -> WriteResult:
     offsets = range(appended.base_offset, appended.base_offset + count)
     times = [appended.timestamp_ms] * count
     return WriteResult(

@@ -164,6 +164,14 @@ async def test_other_acks_a_condition_and_far_times_get_batches_of_their_own(nod
     assert [1, 2, 2, 2] == await batch_sizes(nodes, topic)
 
 
+async def test_writes_without_a_key_share_a_partition_only_while_they_arrive_together(nodes, topic):
+    await nodes.replicated(topic, [[LEADER]] * 3)
+    await nodes.cluster.led(topic, 3)
+    for partition in (0, 1, 2, 0):
+        answers = await together(nodes, LEADER, [post(topic, "x", key=None)] * (1 + 2 * partition))
+        assert {partition} == {receipt["partition_id"] for _, receipt in answers}
+
+
 async def test_a_leader_that_knows_of_a_lost_right_refuses_that_user_alone(nodes, topic, monkeypatch):
     await led_topic(nodes, topic)
     monkeypatch.setattr(nodes.cluster.members[OTHER].node.authorizer, "is_off", True)  # as with older metadata
