@@ -15,8 +15,10 @@ from typing import Final
 OLDEST: Final = 2
 """The generation of a full collection."""
 SLOW_S: Final = 0.01
+YOUNG_OBJECTS: Final = 4_000
+"""So many more objects start a collection. With Python's 700, those of 64 HTTP requests in flight start several."""
 YOUNGER_COLLECTIONS: Final = 1
-"""More than these precede a full collection. After Python's 10 it would meet 85,000 new objects."""
+"""More than these precede a collection of the next generation, so that a full one meets few new objects."""
 CHECK_S: Final = 60.0
 GROWTH: Final = 1.25
 
@@ -32,7 +34,7 @@ class GarbageCollection:
     async def run(self) -> None:
         """Watch the collections of this process until the task is cancelled."""
         thresholds = gc.get_threshold()
-        gc.set_threshold(thresholds[0], thresholds[1], YOUNGER_COLLECTIONS)
+        gc.set_threshold(YOUNG_OBJECTS, YOUNGER_COLLECTIONS, YOUNGER_COLLECTIONS)
         gc.callbacks.append(self._on_collection)
         try:
             while True:

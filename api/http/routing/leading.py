@@ -194,7 +194,10 @@ async def _try(
     except ApiError as api_error:
         error = api_error
     error.headers.update(leader_headers(context, leader))
-    raise _with_not_written(error, write) from None
+    try:
+        raise _with_not_written(error, write) from None
+    finally:
+        del error  # with its traceback it would be a cycle, which keeps the records until the next collection
 
 
 def stale_route_error(message: str) -> StaleRouteError:
