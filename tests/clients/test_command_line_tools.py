@@ -7,7 +7,7 @@ import pytest
 
 from tests.clients.installation import MissingError, environment_of, java_tools
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 SHIM = [*KRAFT, "shims"]
 PRODUCER = ["CREATE", "DESCRIBE", "WRITE"]

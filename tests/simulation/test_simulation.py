@@ -56,6 +56,8 @@ FIRST_SEEDS = {
     "no_broker_epoch_check_at_a_join": 25,
     "no_leader_epoch_check_on_a_fetch": 4,
     "recovery_cuts_though_intact_batches_follow": 9,
+    "rotten_bytes_are_served_and_copied": 5,
+    "a_failed_disk_is_written_on": 5,
 }
 """Where the hunts begin that would otherwise run many seeds before one finds the bug."""
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")

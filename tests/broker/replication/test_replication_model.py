@@ -17,7 +17,16 @@ from tests.broker.replication.model_run import run
 FIRST_SEED = int(os.environ.get("KRAFT_TEST_SEED", "0")) * 10_000
 FAST_SEEDS = 10
 LONG_SEEDS = 100
-LIKELY_SEEDS = {"no_broker_epoch_check_at_a_join": 29, "no_fence_on_restart": 5}
+LIKELY_SEEDS = {
+    "no_broker_epoch_check_at_a_join": 29,
+    "no_fence_on_restart": 5,
+    "refusal_ends_earlier_doubts": 83,
+    "stale_answer_applied": 35,
+    "no_check_at_the_log_start": 124,
+    "phantom_epoch_sent": 26,
+    "unclean_stop_stays_eligible": 195,
+    "no_partition_epoch_compare_and_set": 40,
+}
 """Tried first, since each has found its mutant. After a change of the cores the search may need the other seeds."""
 
 
