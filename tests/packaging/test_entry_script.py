@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -68,9 +68,12 @@ def container(folder, environ, *command):
         pytest.skip(reason)
     started = [*OWN, "--uts", Path(__file__).with_name("container.sh"), folder, sys.prefix, *command]
     with subprocess.Popen(started, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        running = Container(process, environ)
         try:
-            yield Container(process, environ)
+            yield running
         finally:
+            with suppress(OSError, ValueError):  # it has ended
+                os.kill(running.pid, signal.SIGKILL)  # its change of user has undone --kill-child
             process.kill()
 
 
@@ -125,6 +128,7 @@ TWO_STARTS = """
 set -e
 start() {{
     {prepare}
+    : >log  # or the line of the last start may be found
     /etc/kafka/docker/run >log 2>&1 & node=$!
     until grep -q 'Kafka Server started' log; do kill -0 $node; sleep 0.05; done
 }}
