@@ -175,11 +175,52 @@ async def fetch_batches(
     max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max)
     if max_bytes and (max_bytes < wanted.max_bytes or max_bytes < wanted.min_bytes):
         wanted = wanted._replace(max_bytes=max_bytes, min_bytes=min(wanted.min_bytes, max_bytes))
+    failure: RefusedError | None = None
+    try:
+        if (found := await _fetch_plainly(context, topic, partition, wanted)) is not None:
+            return found
+    except RefusedError as refused:
+        failure = refused
+    return await _fetch_in_time(Target(context, topic, partition, may_forward), wanted, answer_by_s, failure)
+
+
+async def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: FetchQuery) -> Batches | None:
+    """The short way for the usual fetch: this node leads, the records are there, and each offset has a visible one."""
+    node, offset = context.node, wanted.offset
+    if not isinstance(offset, int) or wanted.timestamp_ms is not None or not wanted.max_bytes or wanted.min_bytes > 1:
+        return None
+    image = node.image
+    current = image.topics.get(topic.topic_id)
+    leader = None if current is None else image.leader_of(current, partition)
+    if leader is None or leader.broker_id != node.broker_id:
+        return None
+    replica = node.replica(topic.topic_id, partition)
+    log = replica.log
+    if (
+        not log.log_start_offset <= offset < replica.high_watermark
+        or log.producers.has_transactions
+        or log.may_have_holes
+    ):
+        return None
+    max_offsets = ALL_OFFSETS if wanted.max_records == MAX_INT32 else wanted.max_records
+    fetched = await replica.fetch(offset, max_bytes=wanted.max_bytes, max_offsets=max_offsets)
+    return _as_batches(replica, fetched, offset, wanted, leader)
+
+
+async def _fetch_in_time(
+    target: Target, wanted: FetchQuery, deadline_s: float | None, failure: RefusedError | None
+) -> Batches:
+    """Fetch with waits, retries and forwarding. `failure`: how the first attempt ended, if there was one."""
+    context = target.context
     now_s = asyncio.get_running_loop().time
     grace_s = context.settings.fetch_timeout_s
-    answer_by_s = now_s() + wanted.timeout_ms / 1000 + grace_s if answer_by_s is None else answer_by_s
+    answer_by_s = now_s() + wanted.timeout_ms / 1000 + grace_s if deadline_s is None else deadline_s
 
     async def locally(replica: Replica, leader: Broker) -> Batches:
+        nonlocal failure
+        if failure is not None:
+            first, failure = failure, None
+            raise first
         try:
             return await _fetch_locally(context, replica, in_time(), leader)
         except OffsetOutOfRangeError as refused:
@@ -197,7 +238,6 @@ async def fetch_batches(
         left_ms = max(int((answer_by_s - grace_s - now_s()) * 1000) + 1, 0)
         return wanted._replace(timeout_ms=min(wanted.timeout_ms, left_ms))
 
-    target = Target(context, topic, partition, may_forward)
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=answer_by_s - now_s())
 
 
@@ -222,6 +262,10 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
         fetched = _offsets_only(replica, start)
     else:
         fetched = await _read_visible(context, replica, start, wanted)
+    return _as_batches(replica, fetched, start, wanted, leader)
+
+
+def _as_batches(replica: Replica, fetched: Fetched, start: int, wanted: FetchQuery, leader: Broker) -> Batches:
     replica.counts.bytes_out += len(fetched.slice.data)
     return Batches(
         fetched.slice.data,
