@@ -29,6 +29,7 @@ from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, VARIABLE, digest, p
 LIBRARY: Final = "kraft_compiled"
 PACKAGES: Final = ("api", "broker", "kraft", "logstore", "metadata", "wire")
 MODULES: Final = (
+    "api.http.reads.batch_records",
     "api.http.routing.partition_choice",
     "api.http.writes.batch_entries",
     "api.kafka.connection",
