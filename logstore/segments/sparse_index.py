@@ -6,12 +6,26 @@ entries again, and the segment checks every lookup against the log and rebuilds 
 """
 
 import struct
-from typing import ClassVar
+from collections import deque
+from typing import ClassVar, Final, NamedTuple
 
 from logstore.storage import TRANSIENT_ERRORS, Storage, write_fully
 
 Entry = tuple[int, int]
 PAGE_ENTRIES = 512
+PAGES_MAX: Final = 64
+"""So many indexes of a process keep the page that they read last."""
+
+
+class _Page(NamedTuple):
+    """Entries of the file, and the range of keys whose floor is among them; no end means the end of the file."""
+
+    data: bytes
+    first_key: int
+    last_key: int | None
+
+
+_with_page: Final["deque[SparseIndex]"] = deque()
 
 
 class SparseIndex:
@@ -20,7 +34,7 @@ class SparseIndex:
     ENTRY: ClassVar[struct.Struct]
     SUFFIX: ClassVar[str]
 
-    __slots__ = ("_flushed", "_last_flushed", "_stem", "_storage", "_tail")
+    __slots__ = ("_flushed", "_last_flushed", "_page", "_stem", "_storage", "_tail")
 
     def __init__(self, storage: Storage, stem: str) -> None:
         """`stem` is the segment's path without its suffix."""
@@ -28,6 +42,7 @@ class SparseIndex:
         self._stem = stem
         self._flushed = -1
         self._last_flushed: Entry | None = None  # a cache, so that appends do not open the file
+        self._page: _Page | None = None
         self._tail: bytearray | None = None
 
     @property
@@ -64,6 +79,9 @@ class SparseIndex:
         tail = self._tail
         if tail and self._unpack(tail, 0)[0] <= key:
             return self._floor_in(tail, key)
+        kept = self._page
+        if kept is not None and kept.first_key <= key and (kept.last_key is None or key <= kept.last_key):
+            return self._floor_in(kept.data, key)
         low, high = 0, self._flushed_entries()
         if not high:
             return None
@@ -76,7 +94,17 @@ class SparseIndex:
             page = self._storage.pread(handle, (high - low) * self.ENTRY.size, low * self.ENTRY.size)
         finally:
             self._storage.close(handle)
+        if len(page) == (high - low) * self.ENTRY.size:
+            last_key = None if high == self._flushed else self._unpack(page, len(page) - self.ENTRY.size)[0]
+            self._keep_page(_Page(page, self._unpack(page, 0)[0] if low else 0, last_key))
         return self._floor_in(page, key)
+
+    def _keep_page(self, page: _Page) -> None:
+        if self._page is None:
+            _with_page.append(self)
+            if len(_with_page) > PAGES_MAX:
+                _with_page.popleft()._page = None  # noqa: SLF001 - another index
+        self._page = page
 
     def keep(self, count: int) -> None:
         """Remove all entries but the first `count`, durably."""
@@ -85,7 +113,7 @@ class SparseIndex:
             if self._tail:
                 del self._tail[(count - flushed) * self.ENTRY.size :]
             return
-        self._tail = self._last_flushed = None
+        self._tail = self._last_flushed = self._page = None
         handle = self._storage.open(self.path)
         try:
             self._storage.truncate(handle, count * self.ENTRY.size)
@@ -111,7 +139,7 @@ class SparseIndex:
             return
         self._flushed = flushed + len(self._tail) // self.ENTRY.size
         self._last_flushed = self.last()
-        self._tail = None
+        self._tail = self._page = None
 
     def _entries(self, first: int, count: int) -> list[Entry]:
         size = self.ENTRY.size

@@ -44,6 +44,7 @@ class Row(NamedTuple):
     title: str
     nodes: int = 1
     at_leader: bool = True
+    names_partition: bool = False
     records: int = 0
     batch_records: int = 1
     """Of the log that is read."""
@@ -54,7 +55,8 @@ class Row(NamedTuple):
 ROWS: Final = {
     "write": Row("write 1 record, one node", ratio_max=1.5),
     "write-any": Row("write 1 record through any of three nodes", nodes=3, at_leader=False, ratio_max=4),
-    "write-leader": Row("write 1 record at its leader, three nodes", nodes=3),
+    "write-spread": Row("the same, each for another of 6 partitions", nodes=3, at_leader=False, names_partition=True),
+    "write-leader": Row("write 1 record at its leader, three nodes", nodes=3, names_partition=True),
     "read-1": Row("read 1 record of single writes", records=1, ratio_max=1.5),
     "read-100": Row("read 100 records of single writes", records=100, ratio_max=4),
     "read-1000": Row("read 1,000 records of single writes", records=1000, ratio_max=18),
@@ -91,6 +93,8 @@ class Checkout:
             _fill(leaders[0], topic, row.batch_records)
             asked = next(node for node in nodes if (node == leaders[0]) == row.at_leader)
             return wrk.Load({asked: _reads(asked, topic, row.records)}, VALUE, nodes)
+        if not row.names_partition:
+            return wrk.Load({node: [_write(topic, None)] for node in nodes}, RECEIPT, nodes)
         writes = {
             node: [_write(topic, at) for at, leader in enumerate(leaders) if leader == node or not row.at_leader]
             for node in nodes
@@ -104,7 +108,7 @@ def _leader(nodes: Sequence[Node], topic: str, partition: int) -> Node:
     return next(node for node in nodes if str(node.node_id) == answer.header("X-Leader-Id"))
 
 
-def _write(topic: str, partition: int) -> bytes:
+def _write(topic: str, partition: int | None) -> bytes:
     record = {"partition_id": partition, "value": {"type": "STRING", "data": VALUE}}
     return encode_request("POST", f"/v3/clusters/-/topics/{topic}/records", json.dumps(record).encode())
 

@@ -4,8 +4,9 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 (`tests/broker/replication/model_mutants.py`), which finds the same bugs in milliseconds.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 from uuid import UUID
@@ -13,7 +14,8 @@ from weakref import WeakKeyDictionary
 
 from api.kafka.flow.outgoing import OutgoingAnswers
 from broker.controller.heartbeats import Heartbeats
-from broker.disks.log_directories import LogDirectories
+from broker.controller.registration import Registration
+from broker.disks.log_directories import LogDirectories, OwnerLoop
 from broker.errors import OutcomeUnknownError
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
@@ -33,7 +35,6 @@ from tests.broker.replication import model_mutants
 from tests.simulation.kinds import CLOCKS, OPERATOR
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
-from tests.simulation.quorum import SimulatedQuorum
 from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode, RefusedError
 
@@ -203,7 +204,12 @@ def syncs_cover_what_came_meanwhile() -> Iterator[None]:
             sync.point = RecoveryPoint(log.log_end_offset, active.base_offset, active.size_bytes)
         finish_sync(log, sync)
 
-    with patch.object(PartitionLog, "finish_sync", finish):
+    def post_late(owner: OwnerLoop, task: Callable[[], None]) -> None:
+        """A simulated sync takes no time, so that appends can only come between its end and its report."""
+        owner._loop.call_later(0.002, post, owner, task)
+
+    post = OwnerLoop.post
+    with patch.object(PartitionLog, "finish_sync", finish), patch.object(OwnerLoop, "post", post_late):
         yield
 
 
@@ -294,10 +300,11 @@ def free_space_is_not_asked_for() -> Iterator[None]:
 
 @mutant("a broker leads and follows before its image has its registration", "S2", "S3", "S9", "S10")
 def roles_of_a_stale_image() -> Iterator[None]:
-    async def at_once(*_: Any, **__: Any) -> None:
-        return None
+    async def register(registration: Registration) -> Any:
+        answer = await registration._ask()
+        return SimpleNamespace(epoch=answer.broker_epoch, lost_directory_ids=(), lost_everything=False)
 
-    with patch.object(SimulatedQuorum, "wait_applied", at_once):
+    with patch.object(Registration, "register", register):
         yield
 
 

@@ -35,7 +35,7 @@ PARAMETERS: Final = {
 
 
 class Rights:
-    __slots__ = ("_authorizer", "_changes", "_granted", "_login", "_needs")
+    __slots__ = ("_authorizer", "_changes", "_granted", "_login", "_needs", "_unchecked_path")
 
     def __init__(self, authorizer: Authorizer, login: Login, needs: Needs = NOTHING) -> None:
         self._authorizer = authorizer
@@ -43,6 +43,7 @@ class Rights:
         self._needs = needs
         self._granted: set[tuple[Need, str]] = set()
         self._changes = authorizer.changes
+        self._unchecked_path: Callable[[str], str] | None = None
 
     @property
     def identity(self) -> Identity:
@@ -56,6 +57,9 @@ class Rights:
 
     def check_path(self, parameter: Callable[[str], str]) -> None:
         """Refuse what the path names, unless the client may do it; `parameter` returns a part of the path by name."""
+        if self._authorizer.is_off:
+            self._unchecked_path = parameter  # access control may be switched on while the request waits
+            return
         for need in self._needs:
             if need.place is Place.PATH:
                 name = PARAMETERS.get(need.resource_type)
@@ -113,6 +117,9 @@ class Rights:
         self._login.check()
         if self._changes != self._authorizer.changes:
             self._changes = self._authorizer.changes
+            if (parameter := self._unchecked_path) is not None:
+                self._unchecked_path = None
+                self.check_path(parameter)
             for need, name in self._granted:
                 self._require(need, name)
 

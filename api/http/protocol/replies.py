@@ -10,7 +10,7 @@ import zlib
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from api.http.protocol.media import RECORD_BATCH
 
@@ -36,7 +36,7 @@ def json_reply(value: Any, *, status: int = 200, headers: Mapping[str, str] | No
 def body_reply(
     body: bytes, *, content_type: str = JSON, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
-    return web.Response(body=body, status=status, headers={"Content-Type": content_type, **(headers or {})})
+    return web.Response(body=body, status=status, headers={hdrs.CONTENT_TYPE: content_type, **(headers or {})})
 
 
 async def compress(request: web.Request, response: web.StreamResponse) -> None:

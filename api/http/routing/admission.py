@@ -48,15 +48,13 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     REQUESTER.set(login.identity)
     rights = Rights(node.authorizer, login, NOTHING if route is None else route.needs)
     begin_request(rights)
-    is_read = request.method in READING_METHODS
-    if is_read or not node.authorizer.is_off:  # access control may be switched on while a read waits
-        rights.check_path(partial(path_text, request))
+    rights.check_path(partial(path_text, request))
     if client is None and node.quota_usage.is_active:
         quota = ClientQuota(node.quota_usage, login.identity, request)
         handler = partial(answer_within_quota, handler=handler, quota=quota, key=None if route is None else route.quota)
     if route is not None and route.query is None and not route.is_open:
         check_no_query(request)
-    if not is_read or (route is not None and route.is_stream):
+    if request.method not in READING_METHODS or (route is not None and route.is_stream):
         return await handler(request)
     with context.interruptions.interruptible(rights):
         return await handler(request)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
@@ -39,9 +40,10 @@ WRITE_BYTES_MAX: Final = 32 * 1024
 """A larger write is a batch of its own, which costs little beside its records."""
 JOINED_BYTES_MAX: Final = 512 * 1024
 JOINED_RECORDS_MAX: Final = 2_000
-BUSY_TURNS: Final = 4
-"""aiohttp takes three turns of the loop from a request's bytes to its handler. While other appends are in flight, a
-batch stays open for so many, so that it also gets the requests that have arrived but are still on that way."""
+QUIET_TURNS: Final = 3
+"""aiohttp takes so many turns of the loop from a request's bytes to its handler. While other appends are in flight,
+batches stay open until so many have brought no write: then no request that has arrived is still on its way."""
+TURNS_MAX: Final = 12
 
 _Key = tuple[int, int, ProduceOptions, bool]
 
@@ -54,9 +56,12 @@ class _Write(Struct, frozen=True):
 
 
 class _Joined:
-    __slots__ = ("record_count", "size_bytes", "writes")
+    __slots__ = ("first_request", "options", "partition", "record_count", "size_bytes", "topic", "writes")
 
-    def __init__(self) -> None:
+    def __init__(self, topic: Topic, partition: int, options: ProduceOptions) -> None:
+        self.topic, self.partition, self.options = topic, partition, options
+        self.first_request = copy_context()
+        """The append runs with the context variables of this request, which name its client."""
         self.writes: list[_Write] = []
         self.size_bytes = self.record_count = 0
 
@@ -65,6 +70,9 @@ class JoinedWrites:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._open: dict[_Key, _Joined] = {}
+        self._waiting: list[_Joined] = []
+        """The open batches and the full ones, in the order of their first writes."""
+        self._has_new_write = False
         self._unkeyed: dict[str, int] = {}
         """By topic: the partition where writes without keys wait."""
         self._tasks: set[asyncio.Task[None]] = set()
@@ -108,29 +116,39 @@ class JoinedWrites:
         key = topic.topic_id.int, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
-            joined = self._open[key] = _Joined()
-            task = asyncio.create_task(self._write(key, topic, joined))  # it begins in the next turn
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            if not self._waiting:
+                asyncio.get_running_loop().call_soon(self._on_turn, 1, 0)
+            joined = self._open[key] = _Joined(topic, partition, options)
+            self._waiting.append(joined)
+        self._has_new_write = True
         outcome: asyncio.Future[AppendedRecords | Exception | None] = asyncio.Future()
         joined.writes.append(_Write(records, current_client(), outcome))
         joined.size_bytes += size_bytes
         joined.record_count += len(records)
         return outcome
 
-    async def _write(self, key: _Key, topic: Topic, joined: _Joined) -> None:
-        _, partition, options, _ = key
-        for _ in range(BUSY_TURNS if len(self._tasks) > 1 else 0):
-            await asyncio.sleep(0)
-        if self._unkeyed.get(topic.name) == partition:
-            del self._unkeyed[topic.name]
-        if self._open.get(key) is joined:
-            del self._open[key]
+    def _on_turn(self, turns: int, quiet_turns: int) -> None:
+        """Start the appends of all open batches together, so that they also share the writes to other nodes."""
+        loop = asyncio.get_running_loop()
+        quiet_turns = 0 if self._has_new_write else quiet_turns + 1
+        self._has_new_write = False
+        if self._tasks and quiet_turns < QUIET_TURNS and turns < TURNS_MAX:
+            loop.call_soon(self._on_turn, turns + 1, quiet_turns)
+            return
+        for joined in self._waiting:
+            task = loop.create_task(self._write(joined), context=joined.first_request)
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        self._waiting.clear()
+        self._open.clear()
+        self._unkeyed.clear()
+
+    async def _write(self, joined: _Joined) -> None:
         count_request_bytes(self._context.in_flight)
         writes = joined.writes
         try:
             while writes:
-                writes = await self._append(topic, partition, writes, options, joined.size_bytes)
+                writes = await self._append(joined, writes)
         except Exception as bug:  # noqa: BLE001 - each request reports it as its own
             for write in writes:
                 _settle(write, bug)
@@ -138,16 +156,14 @@ class JoinedWrites:
             for write in writes:
                 write.outcome.cancel()
 
-    async def _append(
-        self, topic: Topic, partition: int, writes: list[_Write], options: ProduceOptions, size_bytes: int
-    ) -> list[_Write]:
+    async def _append(self, joined: _Joined, writes: list[_Write]) -> list[_Write]:
         """Append the writes as one; returns those that must be tried again."""
-        context = self._context
+        context, topic = self._context, joined.topic
         records = [record for write in writes for record in write.records]
         clients = tuple({write.client for write in writes})
         try:
-            batches = await build_batches(context, topic, records, records_bytes_max=size_bytes)
-            appended = await append_batches(context, topic, partition, batches, options, clients=clients)
+            batches = await build_batches(context, topic, records, records_bytes_max=joined.size_bytes)
+            appended = await append_batches(context, topic, joined.partition, batches, joined.options, clients=clients)
         except SeveralClientsError:
             return _without_suspects(writes, None)
         except ApiError as error:
@@ -165,6 +181,7 @@ class JoinedWrites:
         return []
 
     async def close(self) -> None:
+        self._waiting.clear()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -240,24 +240,9 @@ async def append_batches(
         )
 
     async def remotely(leader: Broker) -> AppendedRecords:
-        call = AppendRecords(
-            topic.topic_id,
-            partition,
-            batches,
-            options.acks,
-            left_ms(),
-            correct_times(),
-            options.expected_offset,
-            clients,
-        )
-        # The next leader knows the outcome of an idempotent write, but only the former one that of a plain write.
-        longer_s = ASK_NEXT_LEADER_S if is_idempotent else context.settings.former_leader_wait_s
-        try:
-            async with while_it_leads(target, leader, longer_s=longer_s):
-                return await _forward(context, leader, topic, call)
-        except TimeoutError:
-            message = f"broker {leader.broker_id} got the records, then lost its leadership, and has not answered"
-            raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
+        sent_ms, expected = correct_times(), options.expected_offset
+        call = AppendRecords(topic.topic_id, partition, batches, options.acks, left_ms(), sent_ms, expected, clients)
+        return await _append_remotely(target, leader, call, is_idempotent=is_idempotent)
 
     held = request_bytes()
     held.change_body(len(batches))  # in addition to the request's body, which is still in memory
@@ -271,6 +256,19 @@ async def append_batches(
         )
     finally:
         held.change_body(-len(batches))
+
+
+async def _append_remotely(
+    target: Target, leader: Broker, call: AppendRecords, *, is_idempotent: bool
+) -> AppendedRecords:
+    # The next leader knows the outcome of an idempotent write, but only the former one that of a plain write.
+    longer_s = ASK_NEXT_LEADER_S if is_idempotent else target.context.settings.former_leader_wait_s
+    try:
+        async with while_it_leads(target, leader, longer_s=longer_s):
+            return await _forward(target.context, leader, target.topic, call)
+    except TimeoutError:
+        message = f"broker {leader.broker_id} got the records, then lost its leadership, and has not answered"
+        raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
 
 async def _forward(context: Context, leader: Broker, topic: Topic, call: AppendRecords) -> AppendedRecords:
