@@ -397,8 +397,10 @@ def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
     two.stop()
     try:
         two.start(f"http.ssl.authorities={Authority(tmp_path, 'outside').file}").wait_ready()
-        status, refusal, _ = two.ask("POST", f"{TOPICS}/distrust/records?timeout=300", record(partition, "x"))
-        assert (503, "not_written") == (status, refusal["outcome"])
+        status, _, _ = two.ask("POST", f"{TOPICS}/distrust/records", record(partition, "x"))
+        assert 200 == status, "records take the replication listener, whose authorities are right"
+        status, refusal, _ = two.ask("GET", f"{TOPICS}/distrust/partitions/{partition}/offset")
+        assert 503 == status
         assert "broker 1 presents a certificate" in refusal["message"]
         assert "http.ssl.authorities" in refusal["message"]
         with (

@@ -43,7 +43,7 @@ def test_a_command_that_only_prints_ends_with_its_reader(without_reader, cluster
     for number in range(40_000):
         cluster.add_record("a", 0, f"{number}")
     assert 0 == without_reader("consume", "a", "--from-beginning")
-    assert 1 == sum("records:consume" in target for _, target in cluster.requests)
+    assert 1 == sum("/records" in target for _, target in cluster.requests)
     assert "" == capfd.readouterr().err
 
 

@@ -214,11 +214,14 @@ def test_the_floor_is_found_in_the_file_and_in_memory(flush_at):
     for key in (0, 5, 10, 2999, 3000, 7001, 14_989, 14_990, 99_999):
         number = min(key // 10, 1499)
         assert (number * 10, number * 100) == index.floor(key)
+    for key in (*range(14_000, 0, -2_555), *range(3_745, 3_765), *range(7_495, 7_505)):  # across the ends of kept pages
+        assert (key // 10 * 10, key // 10 * 100) == index.floor(key)
     assert 1500 == len(index)
     index.keep(20)
     assert (190, 1900) == index.floor(99_999) == index.last()
     index.append(200, 2000)
     index.flush()
+    assert (200, 2000) == index.floor(99_999)
     assert 21 == len(OffsetIndex(storage, "segment"))
 
 

@@ -162,7 +162,7 @@ def test_an_edited_line_of_the_checkout_is_what_runs(checkout, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--editable", checkout)
     with (checkout / "cli/main.py").open("a") as file:
-        file.write("\n\ndef main():\n    import metadata\n    print('edited', metadata.__file__)\n")
+        file.write("\n\ndef main(_):\n    import metadata\n    print('edited', metadata.__file__)\n")
     application = project_with_the_same_package_names(tmp_path / "application")
     ours = run(environment / "bin/kraft", cwd=application, PYTHONPATH=str(application))
     assert f"edited {checkout / 'metadata/__init__.py'}" == ours.strip()

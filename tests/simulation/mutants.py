@@ -4,7 +4,7 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 (`tests/broker/replication/model_mutants.py`), which finds the same bugs in milliseconds.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import SimpleNamespace
 from typing import Any
@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 from api.kafka.flow.outgoing import OutgoingAnswers
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
-from broker.disks.log_directories import LogDirectories, OwnerLoop
+from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
@@ -204,12 +204,7 @@ def syncs_cover_what_came_meanwhile() -> Iterator[None]:
             sync.point = RecoveryPoint(log.log_end_offset, active.base_offset, active.size_bytes)
         finish_sync(log, sync)
 
-    def post_late(owner: OwnerLoop, task: Callable[[], None]) -> None:
-        """A simulated sync takes no time, so that appends can only come between its end and its report."""
-        owner._loop.call_later(0.002, post, owner, task)
-
-    post = OwnerLoop.post
-    with patch.object(PartitionLog, "finish_sync", finish), patch.object(OwnerLoop, "post", post_late):
+    with patch.object(PartitionLog, "finish_sync", finish):
         yield
 
 

@@ -110,6 +110,8 @@ class PartitionCheckers(Checkers):
     def watermark_moved(self, broker_id: int) -> None:
         self.starts_where_it_may(broker_id)
         if broker_id not in self.damaged:
+            unsynced = self.shadows[broker_id].unsynced_bytes_called_durable()
+            self._require("S3", not unsynced, f"node {broker_id} takes unsynced bytes for durable:", unsynced)
             super().watermark_moved(broker_id)
 
     def _leader_is_complete(self, broker_id: int) -> None:

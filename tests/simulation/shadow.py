@@ -73,6 +73,16 @@ class Shadow:
     def high_watermark(self) -> int:
         return self._left[3] if self.log is None else self.log.high_watermark
 
+    def unsynced_bytes_called_durable(self) -> int:
+        """How many bytes of the active segment the log takes for synced, although the disk could still lose them."""
+        if self.log is None or (active := self.log.segments.active) is None:
+            return 0
+        point, storage = self.log.recovery_point, self.log.disk.storage
+        if point.segment_base_offset != active.base_offset or self.log.disk.failure is not None:
+            return 0
+        file = storage.file(active.file.path)
+        return max(0, point.position - len(file.durable)) if file.pending else 0
+
     def record(self, offset: int) -> Record:
         return self.records[offset - self.first_offset]
 
