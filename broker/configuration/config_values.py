@@ -12,8 +12,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
-type_of_value = Callable[[str], object]
-
 _LISTENER: Final = re.compile(r"(?P<name>[A-Za-z][A-Za-z0-9_-]*)://(?P<host>\[[^\]]*\]|[^:/\[\]]*):(?P<port>\d{1,5})/?")
 _VOTER: Final = re.compile(r"(?P<id>\d{1,9})@(?P<host>\[[^\]]+\]|[^:/@\[\]]+):(?P<port>\d{1,5})")
 _ENDPOINT: Final = re.compile(r"(?P<host>\[[^\]]*\]|[^:/@\[\]]*):(?P<port>\d{1,5})")

@@ -106,7 +106,7 @@ class CleaningTotals:
     __slots__ = ("keyless_records", "read_bytes", "removed_records", "written_bytes")
 
     def __init__(self) -> None:
-        self.read_bytes = self.written_bytes = self.removed_records = self.keyless_records = 0
+        self.read_bytes = self.removed_records = self.keyless_records = 0
 
 
 class Cleaning:
@@ -283,7 +283,6 @@ class Cleaning:
     def _append(self, cleaned_file: CleanedFile, batch: RecordBatch, kept: Bytes) -> None:
         data = batch.buffer if kept is batch.source else kept
         cleaned_file.append(data, batch.last_offset, RecordBatch(data, 0).max_timestamp)
-        self.totals.written_bytes += len(data)
         self._count_bytes(len(data))
 
     def _check_space(self, size_bytes: int) -> None:
