@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from wire.record_batch import RecordBatch, iterate_batches, shift_timestamps
+from wire.records import TIMESTAMP_MAX
 
 SKEW_MAX_MS: Final = 60_000
 """Smaller differences between two clocks are normal."""
@@ -24,7 +25,8 @@ def correct_timestamps(buffer: bytearray, batches: Iterable[RecordBatch], *, sen
     for batch in batches:
         age_ms = sent_ms - batch.max_timestamp
         is_senders = 0 <= age_ms <= UNDER_WAY_MS_MAX and age_ms < abs(now_ms - batch.max_timestamp)
-        if is_senders and batch.crc_is_valid():  # S18: a new CRC would hide that the batch is corrupt
+        may_shift = is_senders and abs(batch.base_timestamp) <= TIMESTAMP_MAX  # a client may have built the batch
+        if may_shift and batch.crc_is_valid():  # S18: a new CRC would hide that the batch is corrupt
             shift_timestamps(buffer, batch.position, delta_ms=-ahead_ms)
 
 

@@ -15,7 +15,8 @@ from broker.appends.clock_skew import correct_timestamps
 from broker.appends.host import AppendHost, HeldBytes
 from broker.batch_checks import check_if_long
 from broker.calls.messages import BrokerCall
-from broker.errors import ExpectedOffsetError
+from broker.errors import ExpectedOffsetError, OutcomeUnknownError
+from broker.event_log import logger
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Broker, Topic
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
@@ -86,6 +87,11 @@ async def append_records(
         return _InvalidRecords(refused.code, refused.message, list(refused.records))
     except ExpectedOffsetError as refused:
         return _UnexpectedOffset(refused.expected_offset, refused.log_end_offset)
+    except (RefusedError, OutcomeUnknownError, AssertionError):
+        raise
+    except Exception:  # noqa: BLE001 - as in a client's own request, its bytes cost this append and not the node
+        logger().exception("unhandled error in forwarded append", log=replica.name)
+        raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: see the leader's log") from None
     finally:
         held.change(-size_bytes)
     return Appended(appended.base_offset, appended.last_offset, appended.timestamp_ms, appended.is_duplicate)

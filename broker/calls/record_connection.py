@@ -47,7 +47,11 @@ class RecordConnection(CallConnection[Received]):
         """Send the fields of a `Request` or `Reply`. Its call or answer is given unencoded, which saves a copy."""
         queued = self._queued
         start = len(queued)
-        _encode_into(fields, queued, start + LENGTH_BYTES)
+        try:
+            _encode_into(fields, queued, start + LENGTH_BYTES)
+        except BaseException:
+            del queued[start:]  # half a message would break the link for all calls
+            raise
         queued[start : start + LENGTH_BYTES] = (len(queued) - start - LENGTH_BYTES).to_bytes(LENGTH_BYTES, "big")
         if len(queued) >= WRITE_BYTES_MAX:
             self.flush()

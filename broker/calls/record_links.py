@@ -117,6 +117,8 @@ class _Link:
         try:
             connection.queue((self._own_id, -1, number, type(call).__name__, call))
             outcome = await future
+        except UnicodeEncodeError:
+            raise NoLinkError(self._broker_id, "a name in the call is not valid Unicode") from None
         finally:
             self._deadlines.pop(number).cancel()
             if self._waiting.pop(number, None) is not None:

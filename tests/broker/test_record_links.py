@@ -106,6 +106,12 @@ async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(p
     assert (b"again", 2) == (await pair.call(b"again"), len(pair.opened))
 
 
+async def test_a_call_that_cannot_be_encoded_leaves_nothing_on_the_link(pair):
+    await pair.call(b"first")
+    answers = await asyncio.gather(*map(pair.call, (b"a", "\udcff", b"b")), return_exceptions=True)
+    assert [bytes, NoLinkError, bytes] == list(map(type, answers))
+
+
 async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_never_sent(pair):
     await pair.call(b"first")
     pair.accepted[0].pause_reading()

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 BASIC: Final = 'Basic realm="kraft", charset="UTF-8"'
 BEARER: Final = 'Bearer realm="kraft"'
+ADDRESS_LENGTH_MAX: Final = 100
 WRONG: Final = "wrong user name or password"
 
 
@@ -150,5 +151,5 @@ def _mapped(principal_of: Callable[[bytes], str], certificate: bytes) -> str:
 
 def _client_host(request: web.Request) -> str:
     """The client's address; an old node names it when it forwards a request."""
-    named = request.headers.get(CLIENT_HOST) if FORWARDED in request.headers else None
-    return (named or "").removeprefix("/") or request.remote or "unknown"
+    named = request.headers.get(CLIENT_HOST, "").removeprefix("/") if FORWARDED in request.headers else ""
+    return named if named and named.isascii() and len(named) <= ADDRESS_LENGTH_MAX else request.remote or "unknown"

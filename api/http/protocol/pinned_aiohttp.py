@@ -50,13 +50,13 @@ class PinnedConnection(web.RequestHandler):
             and type(body) is bytes
             and len(body) <= AT_ONCE_BYTES_MAX
             and response._keep_alive is None  # neither closed by force, nor sent already
-            and not request._message.should_close
+            and not (request._message.should_close or request._message.upgrade)
             and request._version == HttpVersion11
             and request._method != hdrs.METH_HEAD
             and hdrs.CONTENT_TYPE in headers
             and hdrs.CONNECTION not in headers
         )
-        if not is_usual or self._paused or self._upgraded or transport is None or transport.is_closing():
+        if not is_usual or self._paused or transport is None or transport.is_closing():
             return False
         assert type(body) is bytes
         headers[hdrs.CONTENT_LENGTH] = str(len(body))

@@ -27,6 +27,7 @@ from api.http.writes.leader_appends import (
     build_batches,
 )
 from broker.appends.clock_skew import UNDER_WAY_MS_MAX
+from wire.errors import RefusedError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -164,7 +165,7 @@ class JoinedWrites:
         try:
             batches = await build_batches(context, topic, records, records_bytes_max=joined.size_bytes)
             appended = await append_batches(context, topic, joined.partition, batches, joined.options, clients=clients)
-        except SeveralClientsError:
+        except (SeveralClientsError, RefusedError):  # the latter: no batch can hold one of the records
             return _without_suspects(writes, None)
         except ApiError as error:
             is_final = error.status not in PASSING_STATUSES and error.outcome in (None, Outcome.NOT_WRITTEN)

@@ -1,12 +1,14 @@
 """Writes through a node whose clock is ahead get the leader's time, and clients' own timestamps stay."""
 
+import struct
 import time
 
 import pytest
 
 from api.http.routing.forwarding import FORWARDED, SENT_MS
 from api.http.writes import leader_appends
-from wire.record_batch import build_batch
+from broker.appends.clock_skew import correct_timestamps
+from wire.record_batch import BASE_TIMESTAMP_AT, build_batch, iterate_batches, shift_timestamps
 
 DAY_MS = 24 * 3600 * 1000
 MONTH_MS = 30 * DAY_MS
@@ -59,3 +61,12 @@ async def test_s18_a_corrupt_batch_gets_no_valid_crc(api):
     assert 400 == answer.status
     assert "CRC" in answer.body["message"]
     assert [] == (await api.fetch()).body["records"]
+
+
+def test_a_first_timestamp_that_cannot_be_shifted_stays():
+    batch = build_batch([(None, b"v", (), MONTH_MS)])
+    struct.pack_into(">q", batch, BASE_TIMESTAMP_AT, -(2**63))
+    shift_timestamps(batch, 0, delta_ms=0)  # for its CRC
+    sent = bytes(batch)
+    correct_timestamps(batch, iterate_batches(batch), sent_ms=MONTH_MS, now_ms=0)
+    assert sent == batch

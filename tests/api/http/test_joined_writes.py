@@ -172,6 +172,12 @@ async def test_writes_without_a_key_share_a_partition_only_while_they_arrive_tog
         assert {partition} == {receipt["partition_id"] for _, receipt in answers}
 
 
+async def test_a_time_that_no_batch_can_hold_refuses_its_own_write_only(nodes, topic):
+    await led_topic(nodes, topic)
+    answers = await together(nodes, LEADER, [post(topic, "x", timestamp=time_ms) for time_ms in (2**63 - 1, 1000)])
+    assert [400, 200] == [status for status, _ in answers]
+
+
 async def test_a_leader_that_knows_of_a_lost_right_refuses_that_user_alone(nodes, topic, monkeypatch):
     await led_topic(nodes, topic)
     monkeypatch.setattr(nodes.cluster.members[OTHER].node.authorizer, "is_off", True)  # as with older metadata
