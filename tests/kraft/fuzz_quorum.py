@@ -280,6 +280,9 @@ def run_seed(seed: int) -> SimulatedCluster:
             misfortune.run()
             cluster.heal()
             cluster.converge()
+            if len(cluster.running) < voters:  # a crash that was scheduled before the end has struck since
+                cluster.heal()
+                cluster.converge()
             cluster.check_acknowledged()
             applied = set(cluster.machine(1).applied)
             assert not applied & misfortune.certainly_not, "applied what was answered with NotLeader"
