@@ -1,6 +1,7 @@
 """The HTTP client for other nodes: any node accepts any request, and forwards it to the right one.
 
-The node that gets a produce builds the batch and sends it as the leader will store it; a fetch returns such batches.
+Records take this way only in the cases that `record_link.py` names. The node that gets a produce builds the batch and
+sends it as the leader will store it; a fetch returns such batches.
 Invariant (S15): a produce is sent at most once. A failure before the connection was established is a `StaleRouteError`:
 nothing was sent, so a retry is safe. After any later failure the outcome is unknown, unless the leader reports it.
 """
