@@ -7,6 +7,7 @@ fits into one entry of the quorum's log.
 import struct
 from collections.abc import Iterator
 from typing import Any, Final, TypeVar
+from uuid import UUID
 
 import msgpack
 import msgspec
@@ -50,7 +51,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     transaction_version: bounds.VersionField | UnsetType = UNSET
     """Left out before metadata version 3."""
     timelines: Timelines | UnsetType = UNSET
-    """Left out before metadata version 4."""
+    quorum_id: UUID | UnsetType = UNSET
+    """These are left out before metadata version 4."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -133,6 +135,7 @@ def encode_snapshot(image: Image) -> bytes:
             access=StoredAccess.of(image.access) if image.access.secret else UNSET,
             transaction_version=image.transaction_version if image.has_transactions else UNSET,
             timelines=image.timelines or UNSET,
+            quorum_id=image.quorum_id or UNSET,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -165,6 +168,7 @@ def decode_snapshot(data: bytes) -> Image:
         access=parts.access.state() if isinstance(parts.access, StoredAccess) else NO_ACCESS_STATE,
         transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
         timelines=() if parts.timelines is UNSET else parts.timelines,
+        quorum_id=None if parts.quorum_id is UNSET else parts.quorum_id,
     )
 
 

@@ -194,6 +194,9 @@ class Image(Struct, frozen=True, kw_only=True):
     epoch with every transaction and do not announce its partitions (KIP-890)."""
     timelines: Timelines = ()
     """The last timelines, oldest first; none before metadata version 4."""
+    quorum_id: UUID | None = None
+    """Random, and another one after each recovery, which may give epochs and numbers of the former quorum a second
+    time. None before metadata version 4."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -216,6 +219,7 @@ class Image(Struct, frozen=True, kw_only=True):
         access: AccessState = NO_ACCESS_STATE,
         transaction_version: int = 0,
         timelines: Timelines = (),
+        quorum_id: UUID | None = None,
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -234,6 +238,7 @@ class Image(Struct, frozen=True, kw_only=True):
             access=access,
             transaction_version=transaction_version,
             timelines=timelines,
+            quorum_id=quorum_id,
         )
 
     @property

@@ -3,6 +3,7 @@
 Invariants: timelines follow each other without a gap; a recovery only raises epochs and producer ids.
 """
 
+from hashlib import sha256
 from typing import Final
 from uuid import UUID
 
@@ -30,9 +31,10 @@ def begin_timeline(image: Image, index: int, command: BeginTimeline) -> ApplyRes
 
 
 def with_timeline(image: Image, timeline_id: UUID) -> Image:
-    """The image with a timeline that begins after its last command."""
+    """The image with a timeline that begins after its last command. The first one names the quorum too."""
     timeline = Timeline(timeline_id=timeline_id, after_index=image.applied_index)
-    return structs.replace(image, timelines=(*image.timelines, timeline)[-TIMELINES_MAX:])
+    timelines = (*image.timelines, timeline)[-TIMELINES_MAX:]
+    return structs.replace(image, timelines=timelines, quorum_id=image.quorum_id or timeline_id)
 
 
 def recover(image: Image, index: int, command: Recover) -> ApplyResult:
@@ -55,8 +57,14 @@ def recover(image: Image, index: int, command: Recover) -> ApplyResult:
         answers=dict.fromkeys(brokers, AnswerWindow(broker_epoch=index)),
         topics={**image.topics, **topics},
         next_producer_id=max(image.next_producer_id, command.next_producer_id),
+        quorum_id=_new_quorum_id(image, index) if image.timelines else None,
     )
     return ApplyResult(after, Delta.between(image, after), Done(index=index))
+
+
+def _new_quorum_id(image: Image, index: int) -> UUID:
+    """An id that is as random as that of the timeline in which the recovery takes place."""
+    return UUID(bytes=sha256(image.timelines[-1].timeline_id.bytes + index.to_bytes(8)).digest()[:16])
 
 
 def _broker_of(start: RegisterBroker) -> Broker:

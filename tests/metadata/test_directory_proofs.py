@@ -155,7 +155,7 @@ def plan_for(world, proof, ends):
 def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice(world, ends, replicas, leader):
     proof = ahead_of(world)
     proof = structs.replace(proof, position=structs.replace(proof.position, next_producer_id=1 << 50))
-    plan = plan_for(world, proof, ends)
+    plan, quorum_id = plan_for(world, proof, ends), world.image.quorum_id
     for command in plan.commands:
         assert Verdict.AHEAD is verdict(world, proof)  # an interrupted recovery leaves the cluster held
         world.propose(command)
@@ -165,6 +165,7 @@ def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice
     assert state.leader_epoch >= 7 + EPOCH_STEP
     assert world.image.next_producer_id >= (1 << 50) + PRODUCER_ID_STEP
     assert Verdict.RECOVERED is verdict(world, proof)
+    assert (2 if world.image.timelines else 0) == len({quorum_id, world.image.quorum_id} - {None})
     assert ["late"] == [topic.topic_name for topic in plan.report.unknown_topics]
     for broker_id in replicas:
         world.start(broker_id, incarnation=2)
