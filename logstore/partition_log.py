@@ -245,6 +245,12 @@ class PartitionLog(LogState):
             return ()
         return tuple((abort.producer_id, abort.first_offset) for abort in find_aborts(self, offset, end_offset))
 
+    def aborted_ranges(self, offset: int, end_offset: int) -> list[tuple[int, int, int]]:
+        """As `aborted_transactions`, with the offset of each marker as the third value."""
+        if not self.producers.has_transactions or offset >= end_offset:
+            return []
+        return [(one.producer_id, one.first_offset, one.marker_offset) for one in find_aborts(self, offset, end_offset)]
+
     def has_open_transaction(self, producer_id: int, epoch: int) -> bool:
         """Whether the producer has a transaction of this epoch without a marker; raises KAFKA_STORAGE_ERROR."""
         if not self.producers.has_transactions:

@@ -250,7 +250,9 @@ def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_th
 def test_the_files_that_a_page_names_exist():
     text = "\n".join(page.read_text() for page in (*PAGES, ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"))
     named = set(
-        re.findall(r"`((?:api|broker|cli|kraft|logstore|metadata|wire|scripts|tests)/[\w/]+\.(?:py|txt))`", text)
+        re.findall(
+            r"`((?:api|archive|broker|cli|kraft|logstore|metadata|wire|scripts|tests)/[\w/]+\.(?:py|txt))`", text
+        )
     )
     assert named
     assert set() == {name for name in named if not (ROOT / name).exists()}

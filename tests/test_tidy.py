@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
-PACKAGES = {"api", "broker", "cli", "kraft", "logstore", "metadata", "wire"}
+PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "wire"}
 PURE_PACKAGES = {"metadata", "wire"}
 TOP_LEVEL = PACKAGES | {
     *(".ci", ".gitignore", "scripts", "tests", "docs"),

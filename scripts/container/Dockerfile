@@ -11,6 +11,7 @@ COPY pyproject.toml README.md LICENSE ./
 COPY scripts/hatch_build.py scripts/compilation.py scripts/
 COPY scripts/bundle scripts/bundle
 COPY api api
+COPY archive archive
 COPY broker broker
 COPY cli cli
 COPY kraft kraft

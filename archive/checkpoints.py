@@ -1,0 +1,117 @@
+"""A checkpoint, `checkpoints/NUMBER`: all that a restore needs besides the records, and where those are.
+
+It is written last and only if its number is free, so a store is what its checkpoints say, whenever a writer was
+killed. It has the users' SCRAM verifiers, but never the cluster's secret or an internal topic.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+from uuid import UUID
+
+from msgspec import Raw, Struct
+
+from archive.frames import damaged_file, decode_frame, encode_frame
+from archive.names import FileName
+from archive.store import Store
+from metadata.access.access_state import AccessControl
+from metadata.access.acls import Acl
+from metadata.access.client_quotas import QuotaEntity, QuotaValues
+from metadata.access.credentials import Credentials
+from wire.record_batch import Buffer
+
+CHECKPOINTS_PREFIX: Final = "checkpoints/"
+_KIND: Final = b"KRcp"
+
+
+class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
+    """The records [start_offset, end_offset) of a manifest, which may begin earlier; no manifest if there are none."""
+
+    manifest: FileName | None = None
+    start_offset: int = 0
+    end_offset: int = 0
+    last_leader_epoch: int = -1
+    size_bytes: int = 0
+
+
+class TopicCopy(Struct, frozen=True, kw_only=True):
+    topic_id: UUID
+    name: str
+    replication_factor: int
+    configs: Mapping[str, str]
+    """The settings of the topic itself."""
+    retention: Mapping[str, str]
+    """The effective values of `RETENTION_KEYS`, so that other defaults delete no record after a restore."""
+    partitions: tuple[PartitionCopy, ...]
+    has_records: bool = True
+    """False for a topic whose records are not copied to this store: it returns empty."""
+
+
+RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
+
+
+class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
+    topic: str
+    partition: int
+    offset: int
+    metadata: str = ""
+
+
+class AccessCopy(Struct, frozen=True, kw_only=True):
+    control: AccessControl | None = None
+    """The effective mode; None if it is not known."""
+    users: Mapping[str, Credentials] = {}
+    acls: tuple[Acl, ...] = ()
+    quotas: tuple[tuple[QuotaEntity, QuotaValues], ...] = ()
+
+
+class Checkpoint(Struct, frozen=True, kw_only=True):
+    number: int
+    """Counts the store's checkpoints, from 1."""
+    created_ms: int
+    cluster_id: str
+    quorum_id: UUID | None = None
+    token: UUID | None = None
+    """In a cluster's own store, what its quorum announced for this checkpoint; None in a backup."""
+    topics: tuple[TopicCopy, ...] = ()
+    groups: Mapping[str, tuple[GroupOffset, ...]] = {}
+    """The committed offsets by group id. They are read before the records, so no group is ahead of them (R5)."""
+    settings: Mapping[str, str] = {}
+    """The dynamic settings of all brokers."""
+    access: AccessCopy | None = None
+    """None in a backup of some topics."""
+    next_producer_id: int = 0
+    sections: Mapping[str, Raw] = {}
+    """Further state by name, each in MessagePack. A restore names the sections that it does not know."""
+
+
+def checkpoint_key(number: int) -> str:
+    return f"{CHECKPOINTS_PREFIX}{number:010}"
+
+
+def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
+    return encode_frame(_KIND, checkpoint)
+
+
+def decode_checkpoint(data: Buffer, *, place: str) -> Checkpoint:
+    """Raises as `decode_frame`."""
+    return decode_frame(_KIND, Checkpoint, data, place=place)[0]
+
+
+async def checkpoint_numbers(store: Store) -> list[int]:
+    """The numbers of the store's checkpoints, oldest first."""
+    names = [key.removeprefix(CHECKPOINTS_PREFIX) async for key in store.list(CHECKPOINTS_PREFIX)]
+    return sorted(int(name) for name in names if len(name) == 10 and name.isascii() and name.isdigit())
+
+
+async def read_checkpoint(store: Store, number: int) -> Checkpoint:
+    key = checkpoint_key(number)
+    place = f"{key} in {store.url}"
+    checkpoint = decode_checkpoint(await store.read(key), place=place)
+    if checkpoint.number != number:
+        raise damaged_file(place, f"it is checkpoint {checkpoint.number}")
+    return checkpoint
+
+
+async def create_checkpoint(store: Store, checkpoint: Checkpoint) -> bool:
+    """Write a checkpoint; False if another writer has taken its number."""
+    return await store.create(checkpoint_key(checkpoint.number), encode_checkpoint(checkpoint))

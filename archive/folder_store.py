@@ -1,0 +1,150 @@
+"""A store in a folder, local or mounted. All calls to the disk run in threads.
+
+A file is synced under a temporary name and then gets its own, so a crash leaves none in part. The folder itself is
+made only by `make_folder`: one that has vanished may be a lost mount, and is an error.
+"""
+
+import asyncio
+import contextlib
+import errno
+import os
+import secrets
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import Final, TypeVar
+
+from archive.store import StoreError, cut_file, missing_file
+from logstore.storage import PosixStorage, write_fully
+from wire.record_batch import Buffer
+
+T = TypeVar("T")
+_DISK: Final = PosixStorage()
+_NO_HARD_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS})
+_WRITE_ATTEMPTS: Final = 3
+
+
+class FolderStore:
+    def __init__(self, path: str) -> None:
+        self._root = Path(path).absolute()
+
+    @property
+    def url(self) -> str:
+        return str(self._root)
+
+    def make_folder(self) -> None:
+        """Make the store's folder, durably, unless it exists; its parent must exist. Raises StoreError."""
+        try:
+            if not self._root.is_dir():
+                self._root.mkdir()
+                _DISK.fsync_directory(str(self._root.parent))
+        except OSError as error:
+            raise StoreError(f"cannot make the folder {self.url}: {error.strerror}") from error
+
+    async def put(self, key: str, data: Buffer) -> None:
+        await self._run("write", key, lambda: self._write(key, data, mode=0o644, publish=Path.replace))
+
+    async def create(self, key: str, data: Buffer) -> bool:
+        def create() -> bool:
+            try:
+                self._write(key, data, mode=0o600, publish=_link)
+            except FileExistsError:
+                return (self._root / key).read_bytes() == data
+            return True
+
+        return await self._run("write", key, create)
+
+    async def read(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+        def read() -> bytes:
+            try:
+                with (self._root / key).open("rb") as file:
+                    file.seek(start)
+                    data = file.read(-1 if end is None else end - start)
+            except FileNotFoundError:
+                self._check_root()
+                raise missing_file(self, key) from None
+            if end is not None and len(data) < end - start:
+                raise cut_file(self, key, end)
+            return data
+
+        return await self._run("read", key, read)
+
+    async def list(self, prefix: str) -> AsyncIterator[str]:
+        def names_in(folder: str) -> Sequence[str]:
+            try:
+                with os.scandir(self._root / folder) as entries:
+                    return [folder + entry.name + ("/" if entry.is_dir() else "") for entry in entries]
+            except FileNotFoundError:
+                self._check_root()
+                return ()
+
+        folders = [prefix]
+        while folders:
+            folder = folders.pop()
+            for name in await self._run("list", folder or "the files", lambda: names_in(folder)):  # noqa: B023 - awaited here
+                if name.endswith("/"):
+                    folders.append(name)
+                else:
+                    yield name
+
+    async def delete(self, keys: Sequence[str]) -> None:
+        def delete() -> None:
+            self._check_root()
+            for key in keys:
+                (self._root / key).unlink(missing_ok=True)
+            for folder in {Path(key).parent for key in keys}:
+                with contextlib.suppress(OSError):  # it is not empty
+                    for one in (folder, *folder.parents)[:-2]:
+                        (self._root / one).rmdir()
+
+        await self._run("delete", "files", delete)
+
+    async def _run(self, verb: str, key: str, work: Callable[[], T]) -> T:
+        try:
+            return await asyncio.to_thread(work)
+        except OSError as error:
+            raise StoreError(f"cannot {verb} {key} in {self.url}: {error.strerror}") from error
+
+    def _check_root(self) -> None:
+        if not self._root.is_dir():
+            raise StoreError(f"the folder {self.url} does not exist: check the path, and that it is mounted")
+
+    def _write(self, key: str, data: Buffer, *, mode: int, publish: Callable[[Path, Path], object]) -> None:
+        path = self._root / key
+        temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
+        handle = self._open_new(temporary, mode)
+        try:
+            try:
+                write_fully(_DISK, handle, data, 0)
+                os.fsync(handle)
+            finally:
+                os.close(handle)
+            publish(temporary, path)
+        finally:
+            temporary.unlink(missing_ok=True)
+        # Another thread may have made a folder of the path, and not synced its name yet.
+        for folder in Path(key).parents:
+            _DISK.fsync_directory(str(self._root / folder))
+
+    def _open_new(self, path: Path, mode: int) -> int:
+        """Make missing folders beneath the root; again if `delete` removes an empty one meanwhile."""
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        for _ in range(_WRITE_ATTEMPTS):
+            with contextlib.suppress(FileNotFoundError):
+                return os.open(path, flags, mode)
+            self._check_root()
+            with contextlib.suppress(FileNotFoundError):
+                for folder in reversed(path.relative_to(self._root).parents[:-1]):
+                    (self._root / folder).mkdir(exist_ok=True)
+        return os.open(path, flags, mode)
+
+
+def _link(temporary: Path, path: Path) -> None:
+    """Give a file a name that is free, or raise FileExistsError; without hard links (exFAT) in two steps."""
+    try:
+        os.link(temporary, path)
+    except OSError as error:
+        if error.errno not in _NO_HARD_LINKS:
+            raise
+        if path.exists():
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST)) from None
+        temporary.replace(path)

@@ -1,0 +1,56 @@
+"""The frame that every file of a store begins with: its kind, the format's version, a length, a CRC, and MessagePack.
+
+A reader refuses a later version, and ignores fields that it does not know. So a field that an older reader may
+ignore needs no new version, and every other change does.
+"""
+
+import struct
+from typing import Final, TypeVar
+
+import msgspec
+from crc32c import crc32c
+
+from archive.store import DamagedFileError, NewerFormatError
+from wire.record_batch import Buffer
+
+FORMAT_VERSION: Final = 1
+
+T = TypeVar("T")
+_FIELDS: Final = struct.Struct(">4sHII")  # kind, version, length of the content, its CRC
+_CRC: Final = struct.Struct(">I")  # of the fields, so that damage is not mistaken for a later version
+_PREFIX_BYTES: Final = _FIELDS.size + _CRC.size
+
+
+def encode_frame(kind: bytes, content: msgspec.Struct) -> bytes:
+    """`kind` has four bytes."""
+    encoded = msgspec.msgpack.encode(content)
+    fields = _FIELDS.pack(kind, FORMAT_VERSION, len(encoded), crc32c(encoded))
+    return b"".join((fields, _CRC.pack(crc32c(fields)), encoded))
+
+
+def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str) -> tuple[T, int]:
+    """The content of the frame at the start of `data`, and the frame's size. `place` names the file in errors.
+
+    Raises DamagedFileError and NewerFormatError.
+    """
+    view = memoryview(data)
+    if len(view) < _PREFIX_BYTES:
+        raise damaged_file(place, f"it has only {len(view)} bytes")
+    found_kind, version, size_bytes, crc = _FIELDS.unpack_from(view)
+    if found_kind != kind or _CRC.unpack_from(view, _FIELDS.size)[0] != crc32c(view[: _FIELDS.size]):
+        raise damaged_file(place, "it does not begin as such a file does")
+    if version > FORMAT_VERSION:
+        raise NewerFormatError(
+            f"{place} has format {version}, and this Kraft reads up to {FORMAT_VERSION}: use a later version of Kraft"
+        )
+    encoded = view[_PREFIX_BYTES : _PREFIX_BYTES + size_bytes]
+    if len(encoded) < size_bytes or crc32c(encoded) != crc:
+        raise damaged_file(place, "it is cut, or its CRC does not match")
+    try:
+        return msgspec.msgpack.decode(encoded, type=content_type), _PREFIX_BYTES + size_bytes
+    except msgspec.DecodeError as error:
+        raise damaged_file(place, str(error)) from None
+
+
+def damaged_file(place: str, reason: str) -> DamagedFileError:
+    return DamagedFileError(f"{place} is damaged: {reason}")

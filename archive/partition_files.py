@@ -1,0 +1,132 @@
+"""One partition's files in a store: read and write its objects, pages and manifests.
+
+Every read checks CRCs, and that the file is the one that was asked for. Nothing is cached and nothing is deleted here.
+All methods raise StoreError.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from archive import manifests
+from archive.frames import damaged_file, decode_frame, encode_frame
+from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
+from archive.names import FileKind, Writer, partition_prefix
+from archive.objects import Block, ObjectHead, StoredObject, check_blocks, decode_head, decode_object
+from archive.store import Store
+
+_MANIFEST: Final = b"KRmf"
+_PAGE: Final = b"KRpg"
+
+
+class PartitionFiles:
+    def __init__(self, store: Store, topic_id: UUID, partition: int) -> None:
+        self.store = store
+        self.topic_id = topic_id
+        self.partition = partition
+        self.prefix = partition_prefix(topic_id, partition)
+
+    # ---- reading
+
+    async def read_manifest(self, name: str) -> Manifest:
+        data = await self.store.read(self.prefix + name)
+        manifest, _ = decode_frame(_MANIFEST, Manifest, data, place=self._place(name))
+        entries = (*manifest.pages, *manifest.objects)
+        self._check(name, manifest, fits=is_gapless(entries, manifest.start_offset, manifest.end_offset))
+        return manifest
+
+    async def read_page(self, entry: Entry) -> tuple[Entry, ...]:
+        """The objects that an entry of `Manifest.pages` names."""
+        data = await self.store.read(self.prefix + entry.name)
+        page, _ = decode_frame(_PAGE, Page, data, place=self._place(entry.name))
+        self._check(entry.name, page, fits=is_gapless(page.objects, entry.base_offset, entry.end_offset))
+        return entries_from(page.objects, entry.base_offset)
+
+    async def objects_from(self, manifest: Manifest, offset: int) -> AsyncIterator[Entry]:
+        """The manifest's objects that end after `offset`, in order, with one page in memory."""
+        for page in entries_from(manifest.pages, offset):
+            for entry in entries_from(await self.read_page(page), offset):
+                yield entry
+        for entry in entries_from(manifest.objects, offset):
+            yield entry
+
+    async def read_object(self, entry: Entry) -> StoredObject:
+        stored = decode_object(await self.store.read(self.prefix + entry.name), place=self._place(entry.name))
+        self._check_head(entry, stored.head)
+        return stored
+
+    async def read_head(self, entry: Entry) -> ObjectHead:
+        data = await self.store.read(self.prefix + entry.name, 0, entry.head_bytes)
+        head = decode_head(data, place=self._place(entry.name))
+        self._check_head(entry, head)
+        return head
+
+    async def read_blocks(self, entry: Entry, blocks: Sequence[Block]) -> bytes:
+        """The batches of one or more blocks of the object's head that follow each other, with one request."""
+        start, end = blocks[0].position, blocks[-1].position + blocks[-1].size_bytes
+        data = await self.store.read(self.prefix + entry.name, entry.head_bytes + start, entry.head_bytes + end)
+        check_blocks(blocks, data, place=self._place(entry.name))
+        return data
+
+    def _check_head(self, entry: Entry, head: ObjectHead) -> None:
+        found = head.base_offset, head.end_offset, head.size_bytes
+        self._check(entry.name, head, fits=found == (entry.base_offset, entry.end_offset, entry.size_bytes))
+
+    def _check(self, name: str, content: Manifest | Page | ObjectHead, *, fits: bool) -> None:
+        if (content.topic_id, content.partition) != (self.topic_id, self.partition):
+            raise damaged_file(self._place(name), "it belongs to another partition")
+        if not fits:
+            raise damaged_file(self._place(name), "it has other offsets than it must")
+
+    def _place(self, name: str) -> str:
+        return f"{self.prefix}{name} in {self.store.url}"
+
+    # ---- writing: begin with `next_manifest`, change that draft, and end with `put_manifest`
+
+    def next_manifest(self, previous: Manifest) -> Manifest:
+        """A draft with the same records and the next number."""
+        return replace(previous, number=previous.number + 1)
+
+    def empty_manifest(self, *, number: int, offset: int) -> Manifest:
+        """A draft without records, whose first object will begin at `offset`."""
+        return Manifest(
+            topic_id=self.topic_id, partition=self.partition, number=number, start_offset=offset, end_offset=offset
+        )
+
+    async def append(self, draft: Manifest, stored: StoredObject, writer: Writer) -> Manifest:
+        """Write an object that begins at the draft's end, and a page if one is full; returns the draft with them."""
+        head = stored.head
+        assert (head.topic_id, head.partition) == (self.topic_id, self.partition), "the object is another partition's"
+        assert head.base_offset == draft.end_offset < head.end_offset, "the object does not continue the draft (R2)"
+        name = writer.new_name(draft.number, FileKind.OBJECT)
+        await self.store.put(self.prefix + name, stored.data)
+        entry = Entry(name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, stored.head_bytes)
+        pages, objects = draft.pages, (*draft.objects, entry)
+        if len(objects) >= manifests.PAGE_ENTRIES:
+            name = writer.new_name(draft.number, FileKind.PAGE)
+            page = Page(topic_id=self.topic_id, partition=self.partition, objects=objects)
+            await self.store.put(self.prefix + name, encode_frame(_PAGE, page))
+            pages, objects = (*pages, page_entry(name, objects)), ()
+        epoch = head.last_leader_epoch if head.blocks else draft.last_leader_epoch
+        return replace(draft, end_offset=head.end_offset, last_leader_epoch=epoch, pages=pages, objects=objects)
+
+    async def trim(self, draft: Manifest, start_offset: int) -> Manifest:
+        """The draft without the objects that end by `start_offset`; beyond its end, it is empty and begins there."""
+        if start_offset <= draft.start_offset:
+            return draft
+        if start_offset > draft.end_offset:
+            return self.empty_manifest(number=draft.number, offset=start_offset)
+        pages = entries_from(draft.pages, start_offset)
+        if pages and pages[0].base_offset < start_offset:
+            kept = entries_from(await self.read_page(pages[0]), start_offset)
+            pages = (page_entry(pages[0].name, kept), *pages[1:])
+        return replace(draft, start_offset=start_offset, pages=pages, objects=entries_from(draft.objects, start_offset))
+
+    async def put_manifest(self, draft: Manifest, writer: Writer) -> str:
+        """Write the manifest; returns its name."""
+        assert is_gapless((*draft.pages, *draft.objects), draft.start_offset, draft.end_offset), "a gap (R2)"
+        name = writer.new_name(draft.number, FileKind.MANIFEST)
+        await self.store.put(self.prefix + name, encode_frame(_MANIFEST, draft))
+        return name

@@ -1,0 +1,143 @@
+"""A folder and S3 behave alike, and each failure names its cause and no key."""
+
+import asyncio
+import errno
+import os
+import socket
+import sys
+
+import pytest
+
+from archive.folder_store import FolderStore
+from archive.opening import open_store
+from archive.store import DamagedFileError, MissingFileError, StoreError
+from archive.store_url import FolderUrl, S3Url, parse_store_url
+from tests.archive.stores import KEYS
+
+
+async def keys(store, prefix=""):
+    return sorted([key async for key in store.list(prefix)])
+
+
+async def test_files_are_written_read_by_ranges_listed_and_deleted(store):
+    assert [] == await keys(store)
+    await store.put("topics/a/0/one", b"replaced")
+    await store.put("topics/a/0/one", memoryview(b"0123456789"))
+    await store.put("topics/ab/0/two", bytearray(b"x"))
+    assert b"0123456789" == await store.read("topics/a/0/one")
+    assert b"234" == await store.read("topics/a/0/one", 2, 5)
+    assert b"789" == await store.read("topics/a/0/one", 7)
+    assert ["topics/a/0/one"] == await keys(store, "topics/a/")
+    await store.delete(["topics/a/0/one", "topics/a/0/never"])
+    assert ["topics/ab/0/two"] == await keys(store)
+    with pytest.raises(MissingFileError, match="topics/a/0/one is missing"):
+        await store.read("topics/a/0/one")
+
+
+@pytest.mark.parametrize(("start", "end"), [(2, 11), (10, 12), (50, 60)])
+async def test_a_range_beyond_the_end_is_damage_not_a_short_answer(store, start, end):
+    await store.put("file", b"0123456789")
+    with pytest.raises(DamagedFileError, match=f"ends before byte {end}"):
+        await store.read("file", start, end)
+
+
+async def test_one_of_several_writers_creates_a_file_and_its_repetition_succeeds(store):
+    won = await asyncio.gather(*(store.create("checkpoints/1", bytes([number])) for number in range(3)))
+    assert 1 == sum(won)
+    assert await store.create("checkpoints/1", bytes([won.index(True)]))
+    assert bytes([won.index(True)]) == await store.read("checkpoints/1")
+    assert ["checkpoints/1"] == await keys(store)
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+async def test_only_its_owner_reads_a_created_file(tmp_path, monkeypatch, has_links):
+    def refuse(*paths):
+        raise OSError(errno.EPERM, "no hard links")
+
+    if not has_links:
+        monkeypatch.setattr(os, "link", refuse)
+    store = FolderStore(str(tmp_path))
+    assert [True, False] == [await store.create("checkpoints/1", data) for data in (b"verifiers", b"others")]
+    assert 0o600 == (tmp_path / "checkpoints/1").stat().st_mode & 0o777
+
+
+async def test_a_vanished_folder_is_an_error_and_is_not_made_again(tmp_path):
+    store = FolderStore(str(tmp_path / "gone"))
+    for call in (store.put("a/b", b"x"), store.create("a", b"x"), store.read("a"), keys(store), store.delete(["a"])):
+        with pytest.raises(StoreError, match="does not exist") as raised:
+            await call
+        assert not isinstance(raised.value, MissingFileError)
+    assert [] == list(tmp_path.iterdir())
+
+
+async def test_a_full_disk_leaves_no_part_of_a_file(tmp_path, monkeypatch):
+    def refuse(handle):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "fsync", refuse)
+    store = FolderStore(str(tmp_path))
+    with pytest.raises(StoreError, match=r"cannot write a/b .* No space left"):
+        await store.put("a/b", b"x")
+    assert [] == await keys(store)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("variable", KEYS)
+async def test_wrong_keys_are_named_but_not_shown(seaweed, variable):
+    wrong = KEYS | {variable: "a-wrong-key"}
+    store = open_store(parse_store_url(seaweed.new_bucket()), wrong)
+    for call in (store.put("a", b"x"), store.read("a"), keys(store)):
+        with pytest.raises(StoreError, match="refuses the keys") as raised:
+            await call
+        assert not any(key in str(raised.value) for key in wrong.values())
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_missing_bucket_is_no_empty_store(seaweed):
+    store = open_store(parse_store_url(seaweed.url("never-made")), KEYS)
+    for call in (keys(store), store.read("a")):
+        with pytest.raises(StoreError, match="the bucket does not exist"):
+            await call
+
+
+async def test_a_server_that_is_down_is_named():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        store = open_store(parse_store_url(f"s3://bucket?endpoint=http://127.0.0.1:{closed.getsockname()[1]}"), KEYS)
+        with pytest.raises(StoreError, match=r"cannot be reached \(Connection refused"):
+            await store.read("a")
+
+
+@pytest.mark.parametrize("environment", [{}, {"AWS_ACCESS_KEY_ID": "only"}, dict.fromkeys(KEYS, " ")])
+def test_without_keys_the_library_is_not_even_loaded(environment, monkeypatch):
+    monkeypatch.setitem(sys.modules, "obstore", None)
+    url = parse_store_url("s3://bucket?endpoint=http://127.0.0.1:1")
+    with pytest.raises(StoreError, match="no keys"):
+        open_store(url, environment)
+    with pytest.raises(StoreError, match="pip install obstore"):
+        open_store(url, KEYS)
+
+
+def test_urls():
+    assert FolderUrl("backups/a b") == parse_store_url("backups/a b")
+    assert FolderUrl("/var/a b") == parse_store_url("file:///var/a%20b")
+    assert S3Url("bucket", "", None, None, uses_instance_credentials=False) == parse_store_url("s3://bucket/")
+    assert S3Url("bucket", "a/b", "https://s3.example", "eu-1", uses_instance_credentials=True) == parse_store_url(
+        "s3://bucket/a/b/?endpoint=https://s3.example/&region=eu-1&credentials=instance"
+    )
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "gs://bucket", "s3:/bucket", "s3://", "s3://bucket/a/../b", "file://host/a", "s3://bucket?region="),
+        *("s3://id:SECRET@bucket", "s3://id:SECRET/x@bucket", "s3://bucket?secret=SECRET", "s3://bucket?SECRET"),
+        *("s3://bucket?endpoint=http://id:SECRET@host", "s3://bucket?endpoint=host", "s3://bucket?credentials=SECRET"),
+    ],
+)
+def test_a_wrong_url_is_refused_without_repeating_a_key(text):
+    with pytest.raises(ValueError) as raised:
+        parse_store_url(text)
+    assert "SECRET" not in str(raised.value).replace("AWS_SECRET", "")
