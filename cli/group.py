@@ -1,4 +1,4 @@
-"""`kraft group`: list, describe, seek and delete consumer groups."""
+"""`kraft group`: list, describe, configure, seek and delete groups."""
 
 import sys
 import time
@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from cli.client.cluster_partitions import without_links
+from cli.client.configs import change_or_show
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.client.node_servers import add_nodes
@@ -17,12 +18,14 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, print_rows
+from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
 
 _HERE: Final = "cli.group"
 COMMANDS: Final = {
     "list": (f"{_HERE}:list_groups", "List groups with their states."),
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
+    "config": (f"{_HERE}:config", "Show or change a group's settings."),
     "seek": (f"{_HERE}:seek", "Change the committed offsets of an empty group."),
     "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
 }
@@ -32,7 +35,7 @@ Row = dict[str, Any]
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def group() -> None:
-    """List, describe, seek and delete consumer groups."""
+    """List, describe, configure, seek and delete groups."""
 
 
 def _path(name: str) -> str:
@@ -158,6 +161,23 @@ def _members(client: HttpClient, name: str, lags: Sequence[Mapping[str, Any]]) -
         own = [f"{one['topic_name']}-{one['partition_id']}" for one in lags if one["consumer_id"] == row["consumer_id"]]
         row |= {"partitions_count": len(own), "assignment": own}
     return rows
+
+
+# -- config -----------------------------------------------------------------------------------------------------------
+
+
+@command()
+@click.argument("name", metavar="GROUP", shell_complete=complete_groups)
+@click.option("-c", "--config", "settings", type=parse_setting, metavar="KEY=VALUE", multiple=True, help="Set a value.")
+@click.option("-d", "--delete", "deleted", metavar="KEY", multiple=True, help="Reset to the cluster's default.")
+def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
+    """Show or change a group's settings, also before the group exists.
+
+    \b
+      kraft group config billing
+      kraft group config billing -c consumer.session.timeout.ms=10s
+    """  # noqa: D301 - click's mark for "keep these lines"
+    change_or_show(f"{CLUSTER}/groups/{segment(name)}/configs", f"group {name}", settings=settings, deleted=deleted)
 
 
 # -- seek -------------------------------------------------------------------------------------------------------------

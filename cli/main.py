@@ -26,7 +26,7 @@ COMMANDS = {
     "topic": ("cli.topic:topic", "Create, list, describe, configure and delete topics."),
     "produce": ("cli.produce:produce", "Write lines from stdin to a topic."),
     "consume": ("cli.consume:consume", "Print the records of topics."),
-    "group": ("cli.group:group", "List, describe, seek and delete consumer groups."),
+    "group": ("cli.group:group", "List, describe, configure, seek and delete groups."),
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
     "partition": ("cli.partition:partition", "List and move partitions, and transfer their leaders."),
     "broker": ("cli.broker:broker", "List, drain and remove brokers."),

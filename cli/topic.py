@@ -7,6 +7,7 @@ import click
 
 from cli.client.cluster_partitions import internal_option, without_links
 from cli.client.cluster_partitions import list_topics as topics_of
+from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.completion import complete_topics
@@ -66,7 +67,7 @@ def create(
 ) -> None:
     """Create topics."""
     invocation, client = _start()
-    request: dict[str, Any] = {"configs": [_setting(text) for text in settings]}
+    request: dict[str, Any] = {"configs": [split_setting(text) for text in settings]}
     if partitions is not None:
         request["partitions_count"] = partitions
     if replication_factor is not None:
@@ -246,12 +247,6 @@ def _fact_text(fact: int | None) -> str:
 
 # -- settings and partitions ----------------------------------------------------------------------------------------
 
-_CONFIG_COLUMNS: Final = (
-    Column("SETTING", "name"),
-    Column("VALUE", "value"),
-    Column("SOURCE", lambda row: str(row["source"]).removesuffix("_CONFIG").lower().replace("_", " ")),
-)
-
 
 @command()
 @click.argument("name", shell_complete=complete_topics)
@@ -264,16 +259,7 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
       kraft topic config events
       kraft topic config events -c retention.ms=12h -d segment.bytes
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, client = _start()
-    changes = [{**_setting(text), "operation": "SET"} for text in settings]
-    changes += [{"name": key, "operation": "DELETE"} for key in deleted]
-    if changes:
-        client.send("POST", f"{_path(name)}/configs:alter", {"data": changes}, repeatable=True)
-        if not invocation.is_machine_readable:
-            click.echo(f"Changed {count(len(changes), 'setting')} of topic {name}.")
-            return
-    found = [without_links(entry) for entry in client.get_list(f"{_path(name)}/configs")]
-    print_rows(invocation, _CONFIG_COLUMNS, found)
+    change_or_show(f"{_path(name)}/configs", f"topic {name}", settings=settings, deleted=deleted)
 
 
 @command("add-partitions")
@@ -295,10 +281,3 @@ def add_partitions(*, name: str, partitions: int | None, added: int | None) -> N
 def _start() -> tuple[Invocation, HttpClient]:
     invocation = current()
     return invocation, HttpClient.of(invocation)
-
-
-def _setting(text: str) -> dict[str, str]:
-    key, equals, value = text.partition("=")
-    if not equals or not key:
-        raise click.UsageError(f"-c {text}: expected key=value.")
-    return {"name": key.strip(), "value": value.strip()}

@@ -15,6 +15,8 @@ MAX_REPLICAS: Final = 100
 MAX_DIRECTORIES: Final = 100
 MAX_CONFIGS: Final = 200
 MAX_LISTENERS: Final = 16
+MAX_GROUP_ID_CHARACTERS: Final = 1024
+"""Of a group that has settings or is named over HTTP."""
 MAX_COMMAND_BYTES: Final = 512 * 1024
 ANSWERS_KEPT: Final = 1024
 PRODUCER_IDS_A_BLOCK: Final = 1000
@@ -46,6 +48,8 @@ SignedInt32Field = Annotated[int, Meta(ge=-MAX_INT32 - 1, le=MAX_INT32)]
 TopicNameField = Annotated[str, Meta(min_length=1, max_length=249)]
 RequestedNameField = Annotated[str, Meta(max_length=1024)]
 """Longer than a topic name may be, so that the refusal can give the reason."""
+GroupIdField = Annotated[str, Meta(min_length=1, max_length=MAX_GROUP_ID_CHARACTERS)]
+RequestedGroupIdField = Annotated[str, Meta(max_length=32767)]
 ClusterIdField = Annotated[str, Meta(min_length=1, max_length=128)]
 HostField = Annotated[str, Meta(min_length=1, max_length=255)]
 ListenerNameField = Annotated[str, Meta(min_length=1, max_length=249)]

@@ -46,6 +46,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     next_producer_id: bounds.ProducerIdField
     replication_throttle_bytes_per_s: bounds.BytesPerSecondField | None
     broker_configs: dict[bounds.OptionalBrokerIdField, Configs] = {}
+    group_configs: dict[bounds.GroupIdField, Configs] | UnsetType = UNSET
+    """Left out while no group has settings, which is so before metadata version 4."""
     access: StoredAccess | UnsetType = UNSET
     """Left out before metadata version 2, since older nodes refuse a snapshot with unknown fields."""
     transaction_version: bounds.VersionField | UnsetType = UNSET
@@ -132,6 +134,7 @@ def encode_snapshot(image: Image) -> bytes:
             next_producer_id=image.next_producer_id,
             replication_throttle_bytes_per_s=image.replication_throttle_bytes_per_s,
             broker_configs=dict(image.broker_configs),
+            group_configs=dict(image.group_configs) or UNSET,
             access=StoredAccess.of(image.access) if image.access.secret else UNSET,
             transaction_version=image.transaction_version if image.has_transactions else UNSET,
             timelines=image.timelines or UNSET,
@@ -165,6 +168,7 @@ def decode_snapshot(data: bytes) -> Image:
         next_producer_id=parts.next_producer_id,
         replication_throttle_bytes_per_s=parts.replication_throttle_bytes_per_s,
         broker_configs=parts.broker_configs,
+        group_configs=None if parts.group_configs is UNSET else parts.group_configs,
         access=parts.access.state() if isinstance(parts.access, StoredAccess) else NO_ACCESS_STATE,
         transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
         timelines=() if parts.timelines is UNSET else parts.timelines,

@@ -217,6 +217,15 @@ class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
     min_in_sync_replicas: Annotated[int, Meta(ge=1, le=MAX_INT32)] | UnsetType = UNSET
 
 
+class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
+    """Set and delete settings of a group. Precondition: at most `group_configs.GROUPS_MAX` groups then have any."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    group_id: bounds.GroupIdField
+    set_configs: Configs
+    deleted_configs: Annotated[tuple[bounds.ConfigNameField, ...], Meta(max_length=bounds.MAX_CONFIGS)]
+
+
 class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     """Raise the cluster's metadata version. Precondition: it is `expected_version`; all brokers support `version`.
 
@@ -320,6 +329,7 @@ Command: TypeAlias = (
     | AllocateProducerIds
     | SetReplicationThrottle
     | AlterBrokerConfigs
+    | AlterGroupConfigs
     | SetMetadataVersion
     | AlterUser
     | AlterAcls

@@ -28,6 +28,8 @@ class Delta(Struct, frozen=True, kw_only=True):
     changed_brokers: frozenset[int] = frozenset()
     """Brokers that were registered, fenced, unfenced, stopped or unregistered. A partition's leader may have lost its
     leadership by that: see `Image.leader_of`."""
+    changed_group_configs: frozenset[str] = frozenset()
+    """Groups whose settings changed."""
     metadata_version_changed: bool = False
     replication_throttle_changed: bool = False
     broker_configs_changed: bool = False
@@ -59,6 +61,7 @@ class Delta(Struct, frozen=True, kw_only=True):
             changed_partitions=partitions,
             changed_configs=((self.changed_configs - gone) | later.changed_configs) - created,
             changed_brokers=self.changed_brokers | later.changed_brokers,
+            changed_group_configs=self.changed_group_configs | later.changed_group_configs,
             metadata_version_changed=self.metadata_version_changed or later.metadata_version_changed,
             replication_throttle_changed=self.replication_throttle_changed or later.replication_throttle_changed,
             broker_configs_changed=self.broker_configs_changed or later.broker_configs_changed,
@@ -76,12 +79,16 @@ class Delta(Struct, frozen=True, kw_only=True):
             if old.partitions is not new.partitions and (changed := _changed_indexes(old, new)):
                 partitions[new.topic_id] = changed
         broker_ids = before.brokers.keys() | after.brokers.keys()
+        group_ids = before.group_configs.keys() | after.group_configs.keys()
         return cls(
             created_topics=created,
             deleted_topics={t: topic for t, topic in before.topics.items() if t not in after.topics},
             changed_partitions=partitions,
             changed_configs=frozenset(new.topic_id for old, new in both if old.configs != new.configs),
             changed_brokers=frozenset(b for b in broker_ids if before.brokers.get(b) != after.brokers.get(b)),
+            changed_group_configs=frozenset(
+                g for g in group_ids if before.group_configs.get(g) != after.group_configs.get(g)
+            ),
             metadata_version_changed=before.cluster_metadata_version != after.cluster_metadata_version,
             replication_throttle_changed=(
                 before.replication_throttle_bytes_per_s != after.replication_throttle_bytes_per_s

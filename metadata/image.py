@@ -187,6 +187,8 @@ class Image(Struct, frozen=True, kw_only=True):
     throttled."""
     broker_configs: Mapping[int, Configs] = {}
     """Dynamic settings by broker id or `CLUSTER_WIDE` (`metadata.broker_settings`); no value is empty."""
+    group_configs: Mapping[str, Configs] = {}
+    """Settings by group id (`metadata.group_configs`), from metadata version 4 on; no value is empty."""
     access: AccessState = NO_ACCESS_STATE
     """Who may do what."""
     transaction_version: int = 0
@@ -216,6 +218,7 @@ class Image(Struct, frozen=True, kw_only=True):
         next_producer_id: int = 0,
         replication_throttle_bytes_per_s: int | None = None,
         broker_configs: Mapping[int, Configs] | None = None,
+        group_configs: Mapping[str, Configs] | None = None,
         access: AccessState = NO_ACCESS_STATE,
         transaction_version: int = 0,
         timelines: Timelines = (),
@@ -235,6 +238,7 @@ class Image(Struct, frozen=True, kw_only=True):
             next_producer_id=next_producer_id,
             replication_throttle_bytes_per_s=replication_throttle_bytes_per_s,
             broker_configs=broker_configs or {},
+            group_configs=group_configs or {},
             access=access,
             transaction_version=transaction_version,
             timelines=timelines,

@@ -21,6 +21,7 @@ from metadata.image import (
     ACCESS_METADATA_VERSION,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
     TRANSACTIONS_METADATA_VERSION,
     CommandId,
     DirectoryIds,
@@ -86,6 +87,16 @@ class AlterBrokerConfigsRequest(_Request, frozen=True, kw_only=True):
     """Change dynamic settings of one broker, or of all (`broker_id` -1), as `AlterConfigsRequest`."""
 
     broker_id: bounds.SignedInt32Field
+    changes: RequestedConfigs
+    replaces: bool = False
+    validate_only: bool = False
+
+
+class AlterGroupConfigsRequest(_Request, frozen=True, kw_only=True):
+    """Change settings of a group, which need not exist, as `AlterConfigsRequest`."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    group_id: bounds.RequestedGroupIdField
     changes: RequestedConfigs
     replaces: bool = False
     validate_only: bool = False
@@ -316,6 +327,7 @@ DecidedRequest: TypeAlias = (
     | DeleteTopicRequest
     | AlterConfigsRequest
     | AlterBrokerConfigsRequest
+    | AlterGroupConfigsRequest
     | CreatePartitionsRequest
     | UnregisterBrokerRequest
     | SetMetadataVersionRequest

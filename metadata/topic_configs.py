@@ -37,6 +37,7 @@ class ConfigSource(StrEnum):
     TOPIC = "DYNAMIC_TOPIC_CONFIG"
     DYNAMIC_BROKER = "DYNAMIC_BROKER_CONFIG"
     DYNAMIC_DEFAULT_BROKER = "DYNAMIC_DEFAULT_BROKER_CONFIG"
+    GROUP = "DYNAMIC_GROUP_CONFIG"
     LOGGER = "DYNAMIC_BROKER_LOGGER_CONFIG"
     BROKER = "STATIC_BROKER_CONFIG"
     DEFAULT = "DEFAULT_CONFIG"
@@ -44,7 +45,7 @@ class ConfigSource(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicConfig:
-    """One setting; `broker_key` names the broker setting that is its broker-wide default (Kafka's synonym)."""
+    """One setting of topics or groups; `broker_key` names the broker setting that is its default (Kafka's synonym)."""
 
     name: str
     type: ConfigType
@@ -89,7 +90,7 @@ class ConfigSynonym:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigEntry:
-    """A topic's value in force for one setting, and its synonyms, the most specific first."""
+    """A topic's or group's value in force for one setting, and its synonyms, the most specific first."""
 
     config: TopicConfig
     value: str
@@ -98,8 +99,8 @@ class ConfigEntry:
 
     @property
     def is_default(self) -> bool:
-        """Whether the topic has no value of its own."""
-        return self.source is not ConfigSource.TOPIC
+        """Whether the topic or group has no value of its own."""
+        return self.source not in (ConfigSource.TOPIC, ConfigSource.GROUP)
 
 
 MAX_CONFIG_VALUE: Final = 32_768
@@ -253,11 +254,16 @@ def find_config(name: str) -> TopicConfig:
         return config
     if is_removed(name):
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} was removed in Kafka 4: leave it out")
+    raise unknown_config(name, TOPIC_CONFIGS)
+
+
+def unknown_config(name: str, known: Mapping[str, TopicConfig]) -> RefusedError:
+    """The refusal of a name that is not among the known ones; it suggests a similar one."""
     from difflib import get_close_matches  # noqa: PLC0415 - only a typo pays for it
 
-    close = get_close_matches(name[:80], TOPIC_CONFIGS, n=1)
-    hint = f"did you mean {close[0]!r}?" if close else f"the known ones are {', '.join(TOPIC_CONFIGS)}"
-    raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} is unknown: {hint}")
+    close = get_close_matches(name[:80], known, n=1)
+    hint = f"did you mean {close[0]!r}?" if close else f"the known ones are {', '.join(known)}"
+    return RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} is unknown: {hint}")
 
 
 def is_removed(name: str) -> bool:

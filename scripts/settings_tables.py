@@ -8,11 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from broker.configuration.config_keys import KEYS
+from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
-PAGES: Final = (DOCS / "configuration.md", DOCS / "topic-settings.md")
+PAGES: Final = (DOCS / "configuration.md", DOCS / "topic-settings.md", DOCS / "group-settings.md")
 ROW: Final = re.compile(r"\| `(?P<key>[a-z0-9.]+)` \|")
+NODE_SETTINGS: Final = "| key of a node |"
 TOPIC_DEFAULT: Final = "| key | topic setting |"
 
 
@@ -23,9 +25,10 @@ def node_row(name: str) -> str:
 
 
 def topic_row(name: str) -> str:
-    config = TOPIC_CONFIGS[name]
-    kind = "choice" if config.type == "STRING" else config.type.lower()
-    return f"| `{name}` | {kind} | `{config.default}` | {config.documentation} |"
+    config = TOPIC_CONFIGS.get(name) or GROUP_CONFIGS[name]
+    kind = "choice" if config.type == "STRING" and config.choices else config.type.lower()
+    default = f"`{config.default}`" if config.default or name in TOPIC_CONFIGS else "none"
+    return f"| `{name}` | {kind} | {default} | {config.documentation} |"
 
 
 def topic_default_row(name: str) -> str:
@@ -40,10 +43,12 @@ def _text(value: object) -> str:
 def filled(page: Path) -> str:
     """The page as it should be; raises KeyError for a row whose setting is not there."""
     lines = page.read_text(encoding="utf-8").splitlines(keepends=True)
-    row = any_row = topic_row if page.name == "topic-settings.md" else node_row
+    row = any_row = topic_row if page.name in ("topic-settings.md", "group-settings.md") else node_row
     for index, line in enumerate(lines):
         if line.startswith("| key |"):
             row = topic_default_row if line.startswith(TOPIC_DEFAULT) else any_row
+        elif line.startswith(NODE_SETTINGS):
+            row = node_row
         elif found := ROW.match(line):
             lines[index] = row(found["key"]) + "\n"
     return "".join(lines)

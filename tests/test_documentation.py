@@ -13,6 +13,7 @@ import pytest
 from broker.configuration.broker_configs import describe_broker
 from broker.configuration.config import load_config
 from broker.configuration.config_keys import KEYS
+from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
@@ -23,6 +24,7 @@ LINKING_PAGES = [*sorted(ROOT.glob("*.md")), *PAGES, *sorted(ROOT.glob("tests/*/
 PAGE_LINES_MAX = 200
 CONFIGURATION = (ROOT / "docs" / "configuration.md").read_text()
 TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
+GROUP_SETTINGS = (ROOT / "docs" / "group-settings.md").read_text()
 HTTP = (ROOT / "docs" / "http.md").read_text()
 GROUPS = (ROOT / "docs" / "http-groups.md").read_text()
 KAFKA = (ROOT / "docs" / "kafka.md").read_text()
@@ -53,6 +55,8 @@ def test_every_setting_has_a_row():
     headings = re.findall(r"^## (.*)$", CONFIGURATION, re.MULTILINE)
     documented = [key for heading in headings for key in keys(CONFIGURATION, heading)]
     missing = "add a row that begins with | `the.key` | to the table where it belongs, then run scripts/check --fix"
+    documented += keys(GROUP_SETTINGS, "Defaults for all groups")
+    assert sorted(GROUP_CONFIGS) == sorted(keys(GROUP_SETTINGS, SETTINGS)), missing
     assert sorted(KEYS) == sorted([*documented, *keys(TOPIC_SETTINGS, DEFAULTS)]), missing
     assert sorted(TOPIC_CONFIGS) == sorted(keys(TOPIC_SETTINGS, SETTINGS)), missing
 

@@ -18,6 +18,7 @@ from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterClientQuotasRequest,
     AlterConfigsRequest,
+    AlterGroupConfigsRequest,
     AlterUserRequest,
     CreatePartitionsRequest,
     CreateTopicRequest,
@@ -91,7 +92,7 @@ def _first(items: Iterable[object]) -> list[object]:
     return list(islice(items, LISTED_MAX))
 
 
-def _configs(request: AlterConfigsRequest | AlterBrokerConfigsRequest) -> list[str]:
+def _configs(request: AlterConfigsRequest | AlterBrokerConfigsRequest | AlterGroupConfigsRequest) -> list[str]:
     return [change.name for change in request.changes]
 
 
@@ -118,6 +119,9 @@ _CHANGES: Final[Mapping[type, Callable[[Any], Fields]]] = {
     AlterConfigsRequest: lambda it: {"change": "alter topic configs", "name": it.name, "configs": _configs(it)},
     AlterBrokerConfigsRequest: lambda it: {
         "change": "alter broker configs", "broker": it.broker_id, "configs": _configs(it),
+    },
+    AlterGroupConfigsRequest: lambda it: {
+        "change": "alter group configs", "group": it.group_id, "configs": _configs(it),
     },
     ReassignPartitionsRequest: lambda it: _partitions("reassign partitions", it.assignments),
     ElectLeadersRequest: lambda it: {**_partitions("elect leaders", it.partitions or ()), "election": it.election},

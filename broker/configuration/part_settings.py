@@ -1,10 +1,24 @@
 """Settings of a node's parts; `NodeConfig` has one object for each part."""
 
 from dataclasses import dataclass
+from typing import Any
 
 from broker.configuration.config_values import Integer
 from broker.configuration.declaration import dynamic_setting, setting, switch
+from metadata.group_configs import (
+    CONSUMER_ASSIGNMENT_INTERVAL,
+    CONSUMER_HEARTBEAT_INTERVAL,
+    CONSUMER_SESSION_TIMEOUT,
+    GROUP_CONFIGS,
+)
 from metadata.integers import MAX_INT32, MAX_INT64
+
+
+def group_default(name: str) -> Any:
+    """Declare the node's default for a setting of groups that is a number."""
+    config = GROUP_CONFIGS[name]
+    parse = Integer(config.minimum, config.maximum)
+    return setting(config.broker_key, parse, int(config.default), f"Default of `{name}`.")
 
 
 # fmt: off
@@ -28,6 +42,9 @@ class GroupSettings:
         "group.max.size", Integer(1, MAX_INT32), 10_000,
         "Most members of a group. Kafka: no limit.",
     )
+    consumer_session_timeout_ms: int = group_default(CONSUMER_SESSION_TIMEOUT)
+    consumer_heartbeat_interval_ms: int = group_default(CONSUMER_HEARTBEAT_INTERVAL)
+    consumer_assignment_interval_ms: int = group_default(CONSUMER_ASSIGNMENT_INTERVAL)
     member_metadata_bytes_max: int = 1 << 20
     """Limit for one member's metadata of all its protocols: some ten thousand topics."""
     group_metadata_bytes_max: int = 8 << 20

@@ -16,13 +16,21 @@ from msgspec import structs
 from metadata import bounds
 from metadata.access.access_state import AccessControl
 from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
-from metadata.applying import access_entries, broker_entries, history_entries, partition_entries, topic_entries
+from metadata.applying import (
+    access_entries,
+    broker_entries,
+    group_entries,
+    history_entries,
+    partition_entries,
+    topic_entries,
+)
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import (
     AllocateProducerIds,
     AlterAcls,
     AlterBrokerConfigs,
     AlterClientQuotas,
+    AlterGroupConfigs,
     AlterTopicConfigs,
     AlterUser,
     BeginControlledShutdown,
@@ -166,6 +174,7 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     AllocateProducerIds: _allocate_producer_ids,
     SetReplicationThrottle: _set_replication_throttle,
     AlterBrokerConfigs: broker_entries.alter_configs,
+    AlterGroupConfigs: group_entries.alter_configs,
     AlterUser: access_entries.alter_user,
     AlterAcls: access_entries.alter_acls,
     AlterClientQuotas: access_entries.alter_client_quotas,

@@ -1,4 +1,4 @@
-"""Turn requests to change settings of topics or brokers into commands.
+"""Turn requests to change settings of topics, brokers or groups into commands.
 
 Pure. Raises RefusedError for unknown names, invalid values, a name given twice, and APPEND or SUBTRACT on a setting
 that is no list. Invariant: the values in a command are valid and in canonical form.
@@ -9,16 +9,17 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from metadata import broker_settings, topic_configs
+from metadata import broker_settings, group_configs, topic_configs
 from metadata.answers import AdminAnswer, Done
-from metadata.bounds import MAX_CONFIGS
+from metadata.bounds import MAX_CONFIGS, MAX_GROUP_ID_CHARACTERS
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs
+from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicConfigs
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
-from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
+from metadata.image import Image
+from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from metadata.topic_configs import MIN_IN_SYNC, ConfigType
-from metadata.versions import check_setting
+from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
 Validate = Callable[[str, str], str]
@@ -87,6 +88,28 @@ def alter_broker_configs(
         return command
     minimum = topic_configs.min_in_sync_replicas(after, context.policy.broker_defaults)
     return structs.replace(command, min_in_sync_replicas=minimum)
+
+
+def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> AlterGroupConfigs | AdminAnswer:
+    """The command, or the answer where nothing changes."""
+    if not 0 < len(request.group_id) <= MAX_GROUP_ID_CHARACTERS:
+        raise RefusedError(
+            ErrorCode.INVALID_REQUEST, f"name a group, with at most {MAX_GROUP_ID_CHARACTERS} characters"
+        )
+    configs = image.group_configs.get(request.group_id, NOTHING)
+    changes = _changes(
+        request.changes,
+        type_of=lambda name: group_configs.find_config(name).type,
+        validate=group_configs.validate,
+        in_force=lambda name: configs.get(name, group_configs.GROUP_CONFIGS[name].default),
+    )
+    if request.replaces:
+        changes = _delete_unnamed(changes, configs)
+    command = AlterGroupConfigs(
+        group_id=request.group_id, set_configs=changes.to_set, deleted_configs=changes.to_delete
+    )
+    check_command(image, command)
+    return Done(index=image.applied_index) if request.validate_only or changes.after(configs) == configs else command
 
 
 def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[str], str]) -> ConfigChanges:

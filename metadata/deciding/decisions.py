@@ -28,7 +28,12 @@ from metadata.commands import (
     SetReplicationThrottle,
     UnregisterBroker,
 )
-from metadata.deciding.config_changes import alter_broker_configs, alter_topic_configs, topic_config_changes
+from metadata.deciding.config_changes import (
+    alter_broker_configs,
+    alter_group_configs,
+    alter_topic_configs,
+    topic_config_changes,
+)
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
 from metadata.deciding.elections import first_with_space, next_state, raise_partition_epoch
 from metadata.deciding.in_sync_changes import alter_partitions
@@ -43,6 +48,7 @@ from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterClientQuotasRequest,
     AlterConfigsRequest,
+    AlterGroupConfigsRequest,
     AlterPartitionRequest,
     AlterUserRequest,
     CreatePartitionsRequest,
@@ -77,6 +83,8 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
             return alter_topic_configs(request, context)
         case AlterBrokerConfigsRequest():
             return alter_broker_configs(request, context)
+        case AlterGroupConfigsRequest():
+            return alter_group_configs(request, context.image)
         case CreatePartitionsRequest():
             return _create_partitions(request, context)
         case UnregisterBrokerRequest():

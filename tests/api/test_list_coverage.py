@@ -30,7 +30,7 @@ SHORT_ANSWERS = """
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment
     /brokers /brokers/{broker_id} /brokers/-/configs /brokers/{broker_id}/configs /brokers/{broker_id}/configs/{config}
     /broker-configs /broker-configs/{config} /brokers/-/rates /brokers/{broker_id}/rates /brokers/-/log-directories
-    /brokers/{broker_id}/log-directories
+    /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
 """
 """Lists of brokers, replicas, settings or samples."""
 APIS_WITH_LISTS_ONLY_IN_ANSWERS = {"ApiVersions", "SaslHandshake", "DescribeCluster", "DescribeAcls"}

@@ -253,3 +253,15 @@ def test_options_that_contradict_a_group_are_refused(cluster):
     assert 3 == refusal(cluster, "consume", "nothing", "-g", "g")[0], "who subscribes to nothing waits for ever"
     make(cluster, "unread")
     assert 5 == refusal(cluster, "consume", "unread", "-g", "quiet", "--timeout", "1")[0]
+
+
+def test_a_group_has_settings_before_it_exists(cluster):
+    def own():
+        return {one["name"]: one["value"] for one in rows(cluster, "config", "later") if not one["is_default"]}
+
+    changed = here(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=10s")
+    assert (0, "Changed 1 setting of group later.\n") == changed[:2]
+    assert {"consumer.session.timeout.ms": "10000"} == own()
+    assert "from 100 to" in refusal(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=5")[1]
+    assert 0 == here(cluster, "group", "config", "later", "-d", "consumer.session.timeout.ms")[0]
+    assert {} == own()

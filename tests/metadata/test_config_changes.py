@@ -2,6 +2,7 @@
 
 import pytest
 
+from metadata import codec
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults, throttle_bytes_per_s
 from metadata.commands import AlterBrokerConfigs
 from metadata.delta import Delta
@@ -9,6 +10,7 @@ from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterConfigsRequest,
+    AlterGroupConfigsRequest,
     ConfigChange,
     SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
@@ -183,3 +185,34 @@ def test_a_broker_that_is_forgotten_takes_its_settings_along(world):
     assert {} == world.image.broker_configs
     late = AlterBrokerConfigs(broker_id=4, set_configs={RATE: "1"}, deleted_configs=())
     assert ErrorCode.BROKER_ID_NOT_REGISTERED == outcome(world.propose(late))
+
+
+SESSION = "consumer.session.timeout.ms"
+
+
+def alter_group(world: World, group_id: str, *given: tuple[str, str | None, str], **options):
+    return world.ask(AlterGroupConfigsRequest(group_id=group_id, changes=changes(*given), **options))
+
+
+def test_settings_of_groups_wait_for_the_upgrade_and_are_kept_in_snapshots(world):
+    with pytest.raises(RefusedError, match="kraft cluster upgrade"):
+        alter_group(world, "g", (SESSION, "900", "SET"))
+    assert b"group_configs" not in codec.encode_snapshot(world.image)
+    upgrade(world)
+    before = world.image
+    alter_group(world, "g", (SESSION, " +900", "SET"))
+    assert {"g": {SESSION: "900"}} == codec.decode_snapshot(codec.encode_snapshot(world.image)).group_configs
+    assert (
+        {"g"} == world.history[-1][1].changed_group_configs == Delta.between(before, world.image).changed_group_configs
+    )
+    alter_group(world, "g", replaces=True)
+    assert {} == world.image.group_configs
+
+
+def test_only_so_many_groups_have_settings(world, monkeypatch):
+    monkeypatch.setattr("metadata.applying.group_entries.GROUPS_MAX", 1)
+    upgrade(world)
+    alter_group(world, "g", (SESSION, "900", "SET"))
+    assert ErrorCode.POLICY_VIOLATION == alter_group(world, "other", (SESSION, "900", "SET")).code
+    alter_group(world, "g", (SESSION, "800", "SET"))
+    assert {"g": {SESSION: "800"}} == world.image.group_configs

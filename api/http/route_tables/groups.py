@@ -1,4 +1,4 @@
-"""Consumer groups: members, offsets and lags."""
+"""Consumer groups: members, offsets and lags; and the settings of all groups."""
 
 from typing import Final
 
@@ -12,17 +12,19 @@ from api.http.access.needs import (
     group,
     topic,
 )
-from api.http.groups import consumer_groups, group_lags, group_listing, group_offsets, group_resources
+from api.http.groups import consumer_groups, group_configs, group_lags, group_listing, group_offsets, group_resources
+from api.http.protocol.config_changes import AlteredConfigs, ConfigValue
 from api.http.routing.path_templates import CLUSTER, GROUP
 from api.http.routing.route import Route
 from metadata.access.acls import Operation
 
 CONSUMER: Final = GROUP + "/consumers/{consumer}"
+CONFIGS: Final = CLUSTER + "/groups/{group}/configs"
 HAS_MEMBERS: Final = {409: "the group has members: stop its consumers first"}
 
 
 def routes() -> list[Route]:
-    return [*_groups(), *_members(), *_lags(), *_offsets()]
+    return [*_groups(), *_members(), *_lags(), *_offsets(), *_configs()]
 
 
 def _groups() -> list[Route]:
@@ -186,5 +188,64 @@ def _offsets() -> list[Route]:
             example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
             answers={200: group_offsets.ConsumerGroupOffsetDataList},
             errors={409: "a member of the group is subscribed to the topic"},
+        ),
+    ]
+
+
+def _configs() -> list[Route]:
+    describe, alter = (group(Operation.DESCRIBE_CONFIGS),), (group(Operation.ALTER_CONFIGS),)
+    example = {"config": "consumer.session.timeout.ms"}
+    return [
+        Route(
+            "GET",
+            CONFIGS,
+            group_configs.list_configs,
+            needs=describe,
+            name="listKafkaGroupConfigs",
+            summary="List the settings of a group, which need not exist.",
+            answers={200: group_configs.GroupConfigDataList},
+        ),
+        Route(
+            "POST",
+            CONFIGS + ":alter",
+            group_configs.alter_configs,
+            needs=alter,
+            name="updateKafkaGroupConfigBatch",
+            summary="Change several settings of a group, all or none.",
+            body=AlteredConfigs,
+            example={"data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
+            answers={204: None},
+        ),
+        Route(
+            "GET",
+            CONFIGS + "/{config}",
+            group_configs.get_config,
+            needs=describe,
+            name="getKafkaGroupConfig",
+            path_values=example,
+            summary="Show a setting of a group.",
+            answers={200: group_configs.GroupConfigData},
+        ),
+        Route(
+            "PUT",
+            CONFIGS + "/{config}",
+            group_configs.put_config,
+            needs=alter,
+            name="updateKafkaGroupConfig",
+            path_values=example,
+            summary="Change a setting of a group.",
+            body=ConfigValue,
+            example={"value": "10000"},
+            answers={204: None},
+        ),
+        Route(
+            "DELETE",
+            CONFIGS + "/{config}",
+            group_configs.delete_config,
+            needs=alter,
+            name="deleteKafkaGroupConfig",
+            path_values=example,
+            summary="Reset a setting of a group to the brokers' default.",
+            answers={204: None},
         ),
     ]

@@ -20,6 +20,7 @@ from api.http.protocol.replies import body_reply, no_content
 from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.paths import check_cluster, is_forwarded, path_text
+from metadata.bounds import MAX_GROUP_ID_CHARACTERS
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ WAIT_FIRST_S: Final = 0.02
 WAIT_MAX_S: Final = 0.2
 LOOK_S: Final = 0.25
 """How often to check whether the client is still connected."""
-GROUP_ID_LENGTH_MAX: Final = 1024
+GROUP_ID_LENGTH_MAX: Final = MAX_GROUP_ID_CHARACTERS
 _FORWARDED_HEADERS: Final = ("Accept", "Content-Type")
 
 

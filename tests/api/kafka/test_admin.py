@@ -249,7 +249,7 @@ async def test_only_a_broker_itself_describes_its_own_configuration(cluster, cli
 
 async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(cluster, client):
     assert ["root"] == [one.name for one in (await described(client, BROKER_LOGGER, "1")).configs]
-    assert [] == (await described(client, GROUP, "g")).configs
+    assert ErrorCode.INVALID_REQUEST == (await described(client, GROUP, "")).error_code
     assert [] == (await described(client, CLIENT_METRICS, "m")).configs
     assert ErrorCode.INVALID_REQUEST == (await described(client, 99, "x")).error_code
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == (await described(client, TOPIC, "none")).error_code

@@ -1,1 +1,1 @@
-"""Kafka's APIs for the configs of topics and brokers."""
+"""Kafka's APIs for the configs of topics, brokers and groups."""

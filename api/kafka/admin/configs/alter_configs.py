@@ -1,4 +1,4 @@
-"""AlterConfigs 0-2: replace all configs of a topic or broker; those that are not named return to their defaults.
+"""AlterConfigs 0-2: replace all configs of a resource; those that are not named return to their defaults.
 
 1: throttle time. 2: flexible. Only old clients use it; newer ones change single configs (IncrementalAlterConfigs).
 """

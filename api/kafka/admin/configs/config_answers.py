@@ -14,6 +14,7 @@ _SOURCES: Final = {
     ConfigSource.BROKER: 4,
     ConfigSource.DEFAULT: 5,
     ConfigSource.LOGGER: 6,
+    ConfigSource.GROUP: 8,
 }
 _TYPES: Final = {
     ConfigType.BOOLEAN: 1,
@@ -33,7 +34,7 @@ def source_number(source: ConfigSource) -> int:
 def topic_config(
     entry: ConfigEntry, warning: str | None, *, with_synonyms: bool, with_documentation: bool
 ) -> DescribeConfigsResourceResult:
-    """Describe a config of a topic; all can be changed and none is secret. `warning` precedes the documentation."""
+    """Describe a config of a topic or group; none is read-only or secret. `warning` precedes the documentation."""
     documentation = entry.config.documentation
     if warning is not None:
         documentation = f"Warning: {warning}. {documentation}"

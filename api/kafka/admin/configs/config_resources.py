@@ -1,4 +1,4 @@
-"""Find the topics and brokers whose configs a request names, and change these configs."""
+"""Find the topics, brokers and groups whose configs a request names, and change these configs."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
@@ -6,9 +6,9 @@ from typing import Final, Protocol, TypeVar
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
 from broker.configuration.restart_settings import without_settled
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, ConfigChange
+from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
-from wire.messages.config_resources import BROKER, TOPIC
+from wire.messages.config_resources import BROKER, GROUP, TOPIC
 
 NUMBER_MAX: Final = 2**31 - 1
 Resource = tuple[int, str]
@@ -79,7 +79,7 @@ def _alteration(
     *,
     replaces: bool,
     validate_only: bool,
-) -> AlterConfigsRequest | AlterBrokerConfigsRequest:
+) -> AlterConfigsRequest | AlterBrokerConfigsRequest | AlterGroupConfigsRequest:
     kind, name = resource
     changes = tuple(changes)
     for change in changes:
@@ -95,7 +95,9 @@ def _alteration(
         return AlterBrokerConfigsRequest(
             broker_id=broker_id_of(name), changes=changes, replaces=replaces, validate_only=validate_only
         )
+    if kind == GROUP:
+        return AlterGroupConfigsRequest(group_id=name, changes=changes, replaces=replaces, validate_only=validate_only)
     raise RefusedError(
         ErrorCode.INVALID_REQUEST,
-        f"settings of resource_type {kind} can't be changed here: topics (2), brokers (4) can",
+        f"settings of resource_type {kind} can't be changed here: topics (2), brokers (4) and groups (32) can",
     )

@@ -1,9 +1,9 @@
-"""DescribeConfigs 1-4: the configs of topics and brokers, with their sources and synonyms (KIP-226).
+"""DescribeConfigs 1-4: the configs of topics, brokers and groups, with their sources and synonyms (KIP-226).
 
 1: sources and synonyms. 2: unchanged. 3: types and documentation (KIP-569). 4: flexible.
 
-Any broker describes topics. Clients ask each broker for its own configs; the empty name selects those set for all
-brokers. The only logger is `root`. Groups and client metrics have no configs.
+Any broker describes topics and groups. Clients ask each broker for its own configs; the empty name selects those set
+for all brokers. The only logger is `root`. Client metrics have no configs.
 """
 
 from collections.abc import Iterable
@@ -14,6 +14,7 @@ from api.kafka.admin.configs.config_resources import own_broker_id
 from api.kafka.context import Caller
 from broker.configuration.broker_configs import describe_broker, describe_cluster_wide
 from broker.configuration.config_warnings import warning_of
+from broker.configuration.group_configs import describe_group
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults
 from metadata.topic_configs import describe
 from wire.errors import ErrorCode, RefusedError
@@ -76,9 +77,16 @@ def _settings(call: AdminCall, request: DescribeConfigsRequest, kind: int, name:
             if own_broker_id(call, name) == CLUSTER_WIDE:
                 raise RefusedError(ErrorCode.INVALID_REQUEST, "loggers belong to one broker: name it")
             return [logger_config(node.config.log_level, with_synonyms=with_synonyms)]
-        case config_resources.CLIENT_METRICS | config_resources.GROUP:
+        case config_resources.GROUP:
+            if not name:
+                raise RefusedError(ErrorCode.INVALID_REQUEST, "settings belong to one group: name it")
+            return [
+                topic_config(entry, None, with_synonyms=with_synonyms, with_documentation=with_documentation)
+                for entry in describe_group(name, node.config, node.image)
+            ]
+        case config_resources.CLIENT_METRICS:
             return []
     raise RefusedError(
         ErrorCode.INVALID_REQUEST,
-        f"resource_type {kind} has no settings: topics (2), brokers (4) and their loggers (8) have",
+        f"resource_type {kind} has no settings: topics (2), brokers (4), their loggers (8), groups (32) have",
     )

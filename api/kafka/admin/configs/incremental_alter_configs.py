@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs 0-1: change single configs of a topic or broker, all or none per resource (KIP-339).
+"""IncrementalAlterConfigs 0-1: change single configs of topics, brokers or groups, all or none of each (KIP-339).
 
 1: flexible. APPEND and SUBTRACT apply to lists.
 """

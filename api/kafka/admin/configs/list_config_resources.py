@@ -1,6 +1,6 @@
 """ListConfigResources 0-1: the resources that have configs (KIP-1142).
 
-0: only client metrics, which do not exist here. 1: by type, by default all.
+0: only client metrics, which do not exist here. 1: by type, by default all; of groups those with settings.
 """
 
 from collections.abc import Iterable
@@ -29,4 +29,6 @@ def handle(caller: Caller, header: RequestHeader, request: ListConfigResourcesRe
 def _names(image: Image, kind: int) -> Iterable[str]:
     if kind == TOPIC:
         return sorted(image.topic_ids)
+    if kind == GROUP:
+        return sorted(image.group_configs)
     return map(str, sorted(image.brokers)) if kind in (BROKER, BROKER_LOGGER) else ()
