@@ -5,15 +5,19 @@ It takes requests, log records and the time, and puts answers, records and deadl
 protocol, and `offsets` those of committed offsets. Errors are Kafka's. Invariant: one id is one group of one kind.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Effects, Now
+from broker.coordination.effects import Call, Now
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
-from broker.groups.group import Deadline, Group, GroupState
+from broker.groups.context import GroupContext
+from broker.groups.group import Group, GroupState
+from broker.groups.kind import KindRecord, kind_record
+from broker.groups.kinds import KINDS, read_kind_record
 from broker.groups.offset_store import OffsetStore
-from broker.groups.records import GroupRecord, OffsetRecord
+from broker.groups.records import GroupRecord, OffsetRecord, read_record
+from metadata.image import Image
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -22,9 +26,10 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 class GroupCoordinator:
     """The groups whose records lie in one partition."""
 
-    def __init__(self, settings: GroupSettings) -> None:
-        self.effects: Effects[Deadline] = Effects()
-        self.groups: dict[str, Group] = {}
+    def __init__(self, settings: GroupSettings, image: Callable[[], Image]) -> None:
+        self.context = GroupContext(settings, image)
+        self.effects, self.groups = self.context.effects, self.context.groups
+        self._loaded: dict[str, dict[int, list[KindRecord]]] = {}  # by group id and position in KINDS
         self._settings = settings
         self.offsets = OffsetStore(self.effects, settings, self.groups, new_group=self._new)
 
@@ -97,20 +102,36 @@ class GroupCoordinator:
 
     # ---- the log
 
-    def load(self, record: OffsetRecord | GroupRecord, now: Now) -> None:
-        """Load one record of the log, in order, before any request."""
+    def load(self, key: bytes, value: bytes, now: Now) -> None:
+        """Load the last value of a key, in any order, before `start_groups`. Raises DecodeError."""
+        record = read_record(key, value)
         if isinstance(record, OffsetRecord):
             self.offsets.load(record, now)
-        elif isinstance(group := self.groups.get(record.group_id) or self._new(record.group_id, now), ClassicGroup):
+        elif isinstance(record, GroupRecord):
+            group = self.groups.get(record.group_id) or self._new(record.group_id, now)
+            assert isinstance(group, ClassicGroup), group
             group.restore(record.value)
-            self.offsets.remove_if_unused(group)
+        elif (found := read_kind_record(key, value)) is not None:
+            position, other = found
+            self._loaded.setdefault(other.key.group_id, {}).setdefault(position, []).append(other)
 
-    def start_sessions(self, group_ids: Iterable[str], now: Now) -> None:
-        """Start the sessions of these groups' members after the log is loaded."""
-        for group_id in group_ids:
-            group = self.groups[group_id]
-            for member in group.members:
-                group.renew_session(member.member_id, now)
+    def start_groups(self, now: Callable[[], Now]) -> Iterable[int]:
+        """Build the loaded groups and start their sessions; yields the size of each, so that the driver can pause.
+
+        A conversion writes the records of the new kind before it deletes the old ones, so a classic record beside
+        others means that it was cut short, in either direction. The classic record is whole then, and it counts.
+        """
+        for group_id in list(dict.fromkeys([*self.groups, *self._loaded])):
+            group = self.groups.get(group_id)
+            for position, records in sorted(self._loaded.pop(group_id, {}).items()):
+                if group is not None and group.stored_count:
+                    self.context.journal.write(kind_record(one.key, None) for one in records)
+                    continue
+                loaded = self.groups[group_id] = KINDS[position].load(group_id, records, self.context, now())
+                loaded.offsets = loaded.offsets if group is None else group.offsets
+                loaded.stored_count, group = 1, loaded
+            self.groups[group_id].start_sessions(now())
+            yield len(self.groups[group_id].members)
 
     # ---- helpers
 

@@ -120,6 +120,14 @@ class Group(ABC):
         Has no effect if the member is unknown.
         """
 
+    def start_sessions(self, now: Now) -> None:
+        """Start the deadlines of a group that was loaded or converted."""
+        for member in self.members:
+            self.renew_session(member.member_id, now)
+
+    def retire(self) -> None:  # noqa: B027 - for kinds that are converted
+        """Answer waiting requests and clear all deadlines: a group of another kind has taken this one's place."""
+
     @abstractmethod
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
         """Handle a deadline that this group has set, and that has passed."""

@@ -139,7 +139,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
     # ---- leadership
 
     def _new_shard(self, replica: Replica) -> GroupShard:
-        return GroupShard(replica, self._context.shards, self.settings, lambda: self._image().topic_ids)
+        return GroupShard(replica, self._context.shards, self.settings, self._image)
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # perhaps before this broker led

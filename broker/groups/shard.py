@@ -14,6 +14,7 @@ from broker.groups.records import OffsetRecord, offset_record, read_record
 from broker.now_or_later import result_of
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
+from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
@@ -41,15 +42,14 @@ class GroupShard(Shard[GroupCoordinator]):
         replica: Replica,
         context: ShardContext,
         settings: GroupSettings,
-        topics: Callable[[], Mapping[str, object]],
+        image: Callable[[], Image],
     ) -> None:
-        """`topics` returns the existing topics by name."""
         super().__init__(
-            replica, GroupCoordinator(settings), context, write_timeout_ms=settings.offsets_commit_timeout_ms
+            replica, GroupCoordinator(settings, image), context, write_timeout_ms=settings.offsets_commit_timeout_ms
         )
         self.groups, self.offsets = self.core.groups, self.core.offsets
         """For readers that stay with one leader epoch; changes go through `GroupHost`."""
-        self._topics = topics
+        self._image = image
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
         self._deleted_topics: list[str] = []
         """Topics deleted since loading began: a topic with such a name is a new one (S17)."""
@@ -58,10 +58,11 @@ class GroupShard(Shard[GroupCoordinator]):
 
     async def _load_until(self, end_offset: int) -> None:
         await super()._load_until(end_offset)
-        group_ids = list(self.groups)
-        for at in range(0, len(group_ids), LOAD_RECORDS):
-            self.core.start_sessions(group_ids[at : at + LOAD_RECORDS], self.now())
-            await asyncio.sleep(0)
+        count = 0
+        for members_count in self.core.start_groups(self.now):
+            if (count := count + 1 + members_count) >= LOAD_RECORDS:
+                count = 0
+                await asyncio.sleep(0)
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         if (marker := read_marker(batch)) is not None:
@@ -74,8 +75,7 @@ class GroupShard(Shard[GroupCoordinator]):
         return records
 
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:
-        if (record := read_record(key, value)) is not None:
-            self.core.load(record, now)
+        self.core.load(key, value, now)
 
     def _on_loaded(self) -> None:
         for producer_id, key, value in self._undecided:
@@ -83,7 +83,7 @@ class GroupShard(Shard[GroupCoordinator]):
             if isinstance(record, OffsetRecord):
                 self.offsets.load_pending(record, producer_id, self.now())
         self._undecided = PendingRecords()
-        self.offsets.on_loaded(topics=self._topics())
+        self.offsets.on_loaded(topics=self._image().topic_ids)
         self.offsets.forget_topics(self._deleted_topics)
 
     # ---- events

@@ -6,13 +6,15 @@ second answer to one call fails the test.
 
 import itertools
 from collections.abc import Iterable
+from uuid import UUID
+from zlib import crc32
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import LogRecord, Now, Write
 from broker.groups.classic.member import Joining
 from broker.groups.coordinator import GroupCoordinator
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
-from broker.groups.records import read_record
+from metadata.image import Image, Partition, Topic
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
@@ -21,12 +23,23 @@ START_MS = 1_000_000
 SUBSCRIBED_TO_T = b"\0\0\0\0\0\1\0\1t"
 
 
+def image_with(applied_index: int = 1, **counts: int) -> Image:
+    """An image with these topics; the id of one is the code of its name's last letter, in either case."""
+    partition = Partition(replicas=(1,), in_sync_replicas=(1,))
+    topics = [
+        Topic(topic_id=UUID(int=ord(name[-1])), name=name.lower(), partitions=(partition,) * count)
+        for name, count in counts.items()
+    ]
+    return Image.of("c", 4, applied_index=applied_index, topics=topics, brokers=(), answers={})
+
+
 class Conversation:
     """One coordinator and the group `g`."""
 
     def __init__(self, *, is_prompt: bool = True, **settings: int) -> None:
         self.settings = GroupSettings(**({"initial_rebalance_delay_ms": 0} | settings))
-        self.core = GroupCoordinator(self.settings)
+        self.image = image_with(t=1, u=1)
+        self.core = GroupCoordinator(self.settings, lambda: self.image)
         self.is_prompt = is_prompt
         self.now_ms = START_MS
         self.log: list[LogRecord] = []
@@ -187,15 +200,16 @@ class Conversation:
     def successor(self) -> "Conversation":
         """The next coordinator, loaded from the log."""
         other = Conversation(is_prompt=self.is_prompt)
-        other.settings, other.core = self.settings, GroupCoordinator(self.settings)
+        other.settings, other.image = self.settings, self.image
+        other.core = GroupCoordinator(self.settings, lambda: other.image)
         other.now_ms, other.log = self.now_ms, list(self.log)
         other._calls, other._ids = self._calls, self._ids
-        for key, value in self.log:
-            record = read_record(key, value)
-            assert record is not None
-            other.core.load(record, self.now)
-        other.core.start_sessions(list(other.core.groups), self.now)
-        other.core.offsets.on_loaded(topics={"t": 1, "u": 1})
+        for key, value in sorted(dict(self.log).items(), key=lambda record: crc32(record[0])):
+            if value is not None:
+                other.core.load(key, value, self.now)
+        list(other.core.start_groups(lambda: other.now))
+        other.core.offsets.on_loaded(topics=self.image.topic_ids)
+        other.carry_out()
         other.forget_deleted()
         return other
 

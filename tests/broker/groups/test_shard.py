@@ -17,6 +17,7 @@ from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
+from tests.broker.groups.conversation import image_with
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.record_batch import build_batch, iterate_batches, stamp
@@ -78,7 +79,7 @@ class Driven:
         self._ids = itertools.count(1)
 
     def new_shard(self) -> GroupShard:
-        return GroupShard(self.log, self.context, self.settings, lambda: {"t": 1})
+        return GroupShard(self.log, self.context, self.settings, lambda: image_with(t=1))
 
     async def load(self) -> "Driven":
         await self.shard.load()

@@ -1,0 +1,1 @@
+"""Assignments that a coordinator computes: the subscriptions of members, and the assignors."""
