@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 from uuid import UUID
 
-from msgspec import Raw, Struct
+from msgspec import Raw, Struct, msgpack
 
 from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.names import FileName
@@ -31,6 +31,8 @@ class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False
     end_offset: int = 0
     last_leader_epoch: int = -1
     size_bytes: int = 0
+    last_crc: int = -1
+    """In a backup, of the last batch: the next backup goes on only if the log still has that batch."""
 
 
 class TopicCopy(Struct, frozen=True, kw_only=True):
@@ -44,6 +46,8 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     partitions: tuple[PartitionCopy, ...]
     has_records: bool = True
     """False for a topic whose records are not copied to this store: it returns empty."""
+    stale_partitions: tuple[int, ...] = ()
+    """Those that did not answer: their copies are older than the checkpoint, or incomplete."""
 
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
@@ -82,6 +86,15 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     next_producer_id: int = 0
     sections: Mapping[str, Raw] = {}
     """Further state by name, each in MessagePack. A restore names the sections that it does not know."""
+
+
+GROUP_SETTINGS: Final = "group settings"
+"""The section with the settings of groups, by group id."""
+
+
+def group_settings_of(checkpoint: Checkpoint) -> dict[str, dict[str, str]]:
+    section = checkpoint.sections.get(GROUP_SETTINGS)
+    return {} if section is None else msgpack.decode(section, type=dict[str, dict[str, str]])
 
 
 def checkpoint_key(number: int) -> str:

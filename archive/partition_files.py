@@ -15,7 +15,7 @@ from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
 from archive.names import FileKind, Writer, partition_prefix
 from archive.objects import Block, ObjectHead, StoredObject, check_blocks, decode_head, decode_object
-from archive.store import Store
+from archive.store import Store, missing_file
 
 _MANIFEST: Final = b"KRmf"
 _PAGE: Final = b"KRpg"
@@ -69,6 +69,13 @@ class PartitionFiles:
         data = await self.store.read(self.prefix + entry.name, entry.head_bytes + start, entry.head_bytes + end)
         check_blocks(blocks, data, place=self._place(entry.name))
         return data
+
+    async def check_presence(self, manifest: Manifest, offset: int) -> None:
+        """Raise MissingFileError unless the store has the manifest's objects from `offset` on; it reads none."""
+        keys = {key async for key in self.store.list(self.prefix)}
+        async for entry in self.objects_from(manifest, offset):
+            if self.prefix + entry.name not in keys:
+                raise missing_file(self.store, self.prefix + entry.name)
 
     def _check_head(self, entry: Entry, head: ObjectHead) -> None:
         found = head.base_offset, head.end_offset, head.size_bytes

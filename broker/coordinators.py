@@ -5,6 +5,7 @@ A new kind of coordinator is added here. The order matters: transactions write t
 
 import ssl
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from broker.access.authorizer import Authorizer
@@ -12,6 +13,7 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.configuration.node_config import NodeConfig
 from broker.controller.producer_ids import ProducerIds
 from broker.coordination.host import HostContext
+from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.host import GroupHost
 from broker.replication.replica import Replica
 from broker.transactions.directory import TransactionDirectory
@@ -45,6 +47,7 @@ class Coordinators:
         )
         self.groups = GroupHost(hosts, config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(hosts, tls=tls)
+        self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
         self.transactions = TransactionHost(new_context(), config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
         self.directory = TransactionDirectory(hosts, self.transactions, self.calls, authorizer)

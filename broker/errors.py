@@ -38,3 +38,17 @@ class ExpectedOffsetError(RefusedError):
         )
         self.expected_offset = expected_offset
         self.log_end_offset = log_end_offset
+
+
+class MirrorStateError(RefusedError):
+    """Only a copy writes to a topic with `mirror.source`, and a copy writes to no other topic."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(ErrorCode.POLICY_VIOLATION, message)
+
+
+def read_only_error(topic_name: str) -> MirrorStateError:
+    return MirrorStateError(
+        f"topic {topic_name!r} is read-only while it is restored: nothing was written; wait for `kraft restore`, or "
+        f"run it again. To keep the topic as it is: kraft topic config {topic_name} --delete mirror.source"
+    )

@@ -91,7 +91,7 @@ def _start_offset(replica: Replica, before_offset: int) -> int:
             f"this broker does not reach the controller and may not lead {log.name} any more: nothing was deleted, ask "
             "another broker for its leader",
         )
-    if log.config.compacts and not log.config.deletes_old_segments:
+    if log.config.compacts and not log.config.deletes_old_segments and not log.config.mirror_source:
         raise RefusedError(
             ErrorCode.POLICY_VIOLATION,
             f"{log.name} keeps the last value of every key: add delete to its cleanup.policy, or write tombstones",

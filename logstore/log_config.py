@@ -56,6 +56,8 @@ class LogConfig:
     """Kafka's default: old data can be imported with its own timestamps."""
     message_timestamp_type: TimestampType = TimestampType.CREATE_TIME
     """Kafka's default: the producers' timestamps stay."""
+    mirror_source: str = ""
+    """Set while the log is written as a copy of another one, with that one's offsets and holes."""
 
     # Derived values, computed once, since every append needs them.
 

@@ -16,6 +16,8 @@ from wire.errors import ErrorCode, RefusedError
 
 MIN_IN_SYNC: Final = "min.insync.replicas"
 """The name of the topic setting, and of its default for all brokers."""
+MIRROR_SOURCE: Final = "mirror.source"
+"""Kraft's own setting. A topic has it with a text that is not empty, or not at all."""
 
 
 class ConfigType(StrEnum):
@@ -212,6 +214,9 @@ _CONFIGS: Final = (
     _number("min.insync.replicas", "1", "min.insync.replicas", (1, MAX_INT32),
             "How many in-sync replicas must store a write with `acks=all`; capped at the number of replicas. "
             "`kraft up -n 3`: 2."),
+    TopicConfig(name=MIRROR_SOURCE, type=ConfigType.STRING, default="", broker_key=MIRROR_SOURCE,
+                documentation="What the topic is being restored from; until `kraft restore` deletes the setting, "
+                "the topic is read-only. Only a new topic can get it."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
     _ignored(_flag("remote.log.copy.disable", "remote.log.copy.disable", "There is no remote storage.")),
     _ignored(_flag("remote.log.delete.on.disable", "remote.log.delete.on.disable", "There is no remote storage.")),

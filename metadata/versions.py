@@ -59,8 +59,13 @@ def check_transactions(image: Image) -> None:
 
 def check_setting(image: Image, name: str, needed: int) -> None:
     """Refuse a dynamic setting (UNSUPPORTED_VERSION) while some node of the cluster might not know it."""
+    check_version(image, needed, f"config {name!r}")
+
+
+def check_version(image: Image, needed: int, subject: str) -> None:
+    """Refuse `subject` (UNSUPPORTED_VERSION) while some node of the cluster might not know it."""
     if image.cluster_metadata_version < needed:
-        raise _needs(image, needed, f"config {name!r}")
+        raise _needs(image, needed, subject)
 
 
 def check_controller(image: Image, request: AdminRequest, controller_id: int) -> None:

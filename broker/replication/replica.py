@@ -11,7 +11,7 @@ synced, and answered when the high watermark passes it. Invariants:
 from contextlib import suppress
 from typing import Final
 
-from broker.errors import ExpectedOffsetError, OutcomeUnknownError
+from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, read_only_error
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetched import Fetched
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
@@ -22,7 +22,7 @@ from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OffsetOutO
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
-from wire.record_batch import TRANSACTIONAL_BIT, check_batches, read_header
+from wire.record_batch import TRANSACTIONAL_BIT, RecordBatch, check_batches, read_header, stamp
 
 __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 
@@ -77,6 +77,8 @@ class Replica(ReplicaRole):
         needs_all = acks == ACKS_ALL
         try:
             leader = self._require_leader()
+            if log.config.mirror_source:
+                raise read_only_error(log.topic_name)
             if leader.electable_replicas or needs_all or self._holds_writes:  # else there is nothing to refuse
                 check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
         except RefusedError:
@@ -130,6 +132,36 @@ class Replica(ReplicaRole):
         except OSError as error:
             raise self._disk_failure(error) from error
         return self._announce(appended)
+
+    async def append_copied(
+        self, buffer: bytearray, batches: list[RecordBatch], *, expected_offset: int, timeout_ms: int
+    ) -> int:
+        """Append checked batches, maybe none, at their own offsets; returns the log's end when it is committed.
+
+        Raises as `append`, and MirrorStateError unless the topic has `mirror.source`.
+        """
+        log, leader = self.log, self._require_leader()
+        if not log.config.mirror_source:
+            raise MirrorStateError(f"topic {self.topic!r} has no mirror.source, so its leader assigns the offsets")
+        check_write(leader, self._context, log, needs_all=True, is_handing_over=self._holds_writes)
+        if expected_offset != log.log_end_offset:
+            raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
+        for batch in batches:
+            stamp(buffer, batch.position, base_offset=batch.base_offset, leader_epoch=leader.leader_epoch)
+        try:
+            appended = log.append_replicated(buffer, now_ms=self._context.clock.wall_ms())
+        except RefusedError as refused:
+            raise self._context.as_client_error(refused, self.name) from None
+        except OSError as error:
+            raise self._disk_failure(error) from error
+        end_offset = log.log_end_offset
+        if appended is not None:
+            records_count = sum(batch.record_count for batch in batches)  # metrics must not count holes
+            self._announce(appended._replace(base_offset=end_offset - records_count))
+        if log.high_watermark < end_offset:
+            awaited = appended or AppendResult(log.high_watermark, end_offset - 1, 0, -1)
+            await self._wait_until_committed(awaited, timeout_ms)
+        return end_offset
 
     def _disk_failure(self, error: OSError) -> OutcomeUnknownError:
         self.counts.failed_produces += 1

@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.coordination.host import HostContext
-from broker.errors import OutcomeUnknownError
+from broker.errors import OutcomeUnknownError, read_only_error
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
 from broker.groups.offsets import ChangeResult, Codes, OffsetsToCommit
 from broker.now_or_later import NowOrLater, result_of
@@ -52,16 +52,20 @@ class Participant:
         """Ask the coordinator whether the transaction has these partitions, or have it add them.
 
         Pass the result to `check_verified`, which raises INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING,
-        TRANSACTION_ABORTABLE (not added), UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
+        TRANSACTION_ABORTABLE (not added), POLICY_VIOLATION, UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
         """
         found = {
             replica: Verification(replica, producer, self._guards.setdefault((replica, producer.producer_id), Guard()))
             for replica in replicas
         }
-        named = {
-            TransactionPartition(replica.topic, replica.partition, replica.key[0]): one
-            for replica, one in found.items()
-        }
+        named: dict[TransactionPartition, Verification] = {}
+        for replica, one in found.items():
+            if replica.log.config.mirror_source:  # the transaction's marker would take an offset of the copy
+                one.refusal = read_only_error(replica.topic)
+            else:
+                named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = one
+        if not named:
+            return found
         try:
             check_transactions(self._context.image())
             membership = await self._transactions.call_coordinator(
@@ -69,7 +73,7 @@ class Participant:
             )
         except (RefusedError, OutcomeUnknownError) as error:
             code = ErrorCode.INVALID_PRODUCER_EPOCH if error.code is ErrorCode.PRODUCER_FENCED else error.code
-            for one in found.values():
+            for one in named.values():
                 one.refusal = RefusedError(code, f"the transaction is not verified: {error.message}")
             return found
         for one in found.values():

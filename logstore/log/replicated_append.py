@@ -1,9 +1,9 @@
 """Check the batches that a follower appends, with the leader's offsets and epochs.
 
 A batch is refused with CORRUPT_MESSAGE, before anything is written, if its CRC is wrong, its epoch is older than the
-log's (S4), or its offset does not continue the log. Offsets have holes only after compaction. The CRC does not cover
-the base offset, so a hole in a log that was never compacted may be a flipped bit: the follower accepts it when the
-leader, which checks its own data more strictly on a second read, sends the same hole again.
+log's (S4), or its offset does not continue the log. Offsets have holes only after compaction, and in a copy
+(`mirror.source`). The CRC does not cover the base offset, so a hole in any other log may be a flipped bit: the follower
+accepts it when the leader, which checks its own data more strictly on a second read, sends the same hole again.
 Invariant (S5): if compaction removed the first records of an epoch, the epoch starts here at the beginning of the hole,
 at or before its true start. A later comparison then truncates too much rather than too little.
 """
@@ -73,7 +73,7 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
 def _check_hole(log: LogState, batch: RecordBatch, offset: int, epoch: int) -> None:
     """Refuse a hole the first time, unless the log may have holes."""
     compaction = log.compaction
-    if compaction.may_have_holes or log.config.compacts:
+    if compaction.may_have_holes or log.config.compacts or log.config.mirror_source:
         return
     hole = offset, batch.base_offset
     if compaction.refused_hole != hole:

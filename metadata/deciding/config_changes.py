@@ -18,7 +18,7 @@ from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.image import Image
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
-from metadata.topic_configs import MIN_IN_SYNC, ConfigType
+from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, ConfigType
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -45,6 +45,10 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
     if request.replaces:
         changes = _delete_unnamed(changes, topic.configs)
     after = changes.after(topic.configs)
+    if after.get(MIRROR_SOURCE) not in (None, topic.configs.get(MIRROR_SOURCE)):
+        raise RefusedError(
+            ErrorCode.INVALID_CONFIG, f"config {MIRROR_SOURCE!r} is for a new topic: it can only be deleted"
+        )
     if request.validate_only or after == topic.configs:
         return Done(index=context.image.applied_index)
     touched = MIN_IN_SYNC in changes.to_set or MIN_IN_SYNC in changes.to_delete
@@ -118,7 +122,11 @@ def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[st
     def type_of(name: str) -> ConfigType | None:
         return None if topic_configs.is_removed(name) else topic_configs.find_config(name).type
 
-    return _changes(changes, type_of=type_of, validate=topic_configs.validate, in_force=in_force)
+    found = _changes(changes, type_of=type_of, validate=topic_configs.validate, in_force=in_force)
+    if found.to_set.get(MIRROR_SOURCE) == "":  # tools that copy all settings send the defaults too
+        del found.to_set[MIRROR_SOURCE]
+        return ConfigChanges(found.to_set, (*found.to_delete, MIRROR_SOURCE))
+    return found
 
 
 def _delete_unnamed(changes: ConfigChanges, configs: Mapping[str, str]) -> ConfigChanges:

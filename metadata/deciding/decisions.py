@@ -41,7 +41,7 @@ from metadata.deciding.leader_choices import elect_leaders
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread
-from metadata.image import Image, Topic
+from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,
@@ -65,7 +65,7 @@ from metadata.requests import (
     UnregisterBrokerRequest,
 )
 from metadata.topic_names import check_name, check_name_is_free, check_not_internal
-from metadata.versions import decide_transaction_version, decide_version
+from metadata.versions import check_setting, decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
 USE_DEFAULT: Final = -1
@@ -127,6 +127,8 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     check_name_is_free(context.image, request.name)
     defaults = context.topic_defaults
     set_configs = topic_config_changes(request.configs, lambda name: topic_configs.in_force(name, {}, defaults)).to_set
+    if topic_configs.MIRROR_SOURCE in set_configs:
+        check_setting(context.image, topic_configs.MIRROR_SOURCE, OPERATIONS_METADATA_VERSION)
     if request.replicas_assignments is None:
         assignments = _place_replicas(request, context)
     else:

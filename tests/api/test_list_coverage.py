@@ -25,6 +25,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
 """
 SHORT_ANSWERS = """
+    /users:restore
     / /v3/clusters /readyz /quorum /metadata-version /console/{path:.+} /topics/{topic} /topics/{topic}/rates
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment

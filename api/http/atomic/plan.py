@@ -17,12 +17,14 @@ from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
 from broker.batch_checks import check_if_long
+from broker.errors import read_only_error
 from broker.groups.offsets import TopicPartition
 from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition
 from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
+from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_name, check_not_internal
 from wire.errors import RefusedError
 from wire.partitioner import partitions_for_keys
@@ -68,6 +70,8 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
     topics = await find_topics(context, names)
     plan = Plan(now_ms(), [], {})
     for topic in topics.values():
+        if MIRROR_SOURCE in topic.configs:
+            raise from_refusal(read_only_error(topic.name))
         unkeyed = context.partition_choice.next_partition(context.node.image, topic)
         plan.partitionings.append(Partitioning(len(topic.partitions), unkeyed))
     records = fields_of(entries, plan.time_ms)

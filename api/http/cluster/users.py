@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 from msgspec import Meta, Struct
+from msgspec.structs import astuple
 
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.query import Query
@@ -16,7 +17,14 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster, path_text
 from api.http.routing.resources import Links
-from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, Credentials, ScramMechanism
+from metadata.access.credentials import (
+    MAX_ITERATIONS,
+    MIN_ITERATIONS,
+    Credentials,
+    KeyField,
+    ScramCredential,
+    ScramMechanism,
+)
 from metadata.access.user_names import check_password, check_user_name
 from metadata.requests import AlterUserRequest
 
@@ -41,6 +49,23 @@ class NewUser(Struct, forbid_unknown_fields=True):
 
     def __repr__(self) -> str:
         return f"NewUser({self.user_name!r})"
+
+
+class Verifier(Struct, forbid_unknown_fields=True):
+    """What a node keeps of a password (RFC 5802); bytes are in base64."""
+
+    salt: Annotated[bytes, Meta(min_length=1, max_length=256)]
+    iterations: Annotated[int, Meta(ge=MIN_ITERATIONS, le=MAX_ITERATIONS)]
+    stored_key: KeyField
+    server_key: KeyField
+
+    def __repr__(self) -> str:
+        return "Verifier()"
+
+
+class RestoredUser(Struct, forbid_unknown_fields=True):
+    user_name: str
+    verifiers: Annotated[dict[ScramMechanism, Verifier], Meta(min_length=1, max_length=len(ScramMechanism))]
 
 
 class DeletionQuery(Query):
@@ -77,6 +102,16 @@ async def post_user(request: web.Request) -> web.Response:
     await context.admin(AlterUserRequest(name=new.user_name, credentials=credentials, exists=False))
     user = _user(Links(request), new.user_name, credentials)
     return json_reply(user, status=201, headers={"Location": user.metadata.self})
+
+
+async def post_restored_user(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    restored = await json_body_of(request, RestoredUser)
+    check_user_name(restored.user_name, for_http=False)
+    credentials = {mechanism: ScramCredential(*astuple(one)) for mechanism, one in restored.verifiers.items()}
+    await context.admin(AlterUserRequest(name=restored.user_name, credentials=credentials, exists=False))
+    return json_reply(_user(Links(request), restored.user_name, credentials), status=201)
 
 
 async def put_password(request: web.Request) -> web.Response:

@@ -31,7 +31,7 @@ def parameters_of(route: Route) -> list[dict[str, Any]]:
         if name not in OF_OTHER_FIELDS
     ]
     queries = [] if route.query is None else [*_of_query(route.query)]
-    examples = {} if route.body is not None else route.example or {}
+    examples = {} if route.has_json_body else route.example or {}
     for parameter in queries:
         if parameter["name"] in examples:
             parameter["example"] = examples[parameter["name"]]

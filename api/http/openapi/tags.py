@@ -7,7 +7,7 @@ from typing import Final
 
 TAGS: Final = {
     "Configs (v3)": r"/v3/.*configs",
-    "Records (v3)": r"/v3/.*/(records|producers|schemas)",
+    "Records (v3)": r"/v3/.*/(records|batches|producers|schemas)",
     "Consumer Group (v3)": r"/v3/.*/consumer-groups",
     "Transaction (v3)": r"/v3/.*transactions",
     "ACL (v3)": r"/v3/.*/(acls|access-control)",

@@ -12,7 +12,7 @@ import math
 from typing import Any, Final
 
 from broker.access.quota_usage import AboveQuotaError
-from broker.errors import ExpectedOffsetError, OutcomeUnknownError
+from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 
@@ -35,6 +35,8 @@ OUT_OF_ORDER_SEQUENCE: Final = 40901
 WRITTEN_BEFORE: Final = 40902
 LOCKED_OUT: Final = 40903
 STALE_SEQUENCE: Final = 40907
+MIRROR_STATE: Final = 40920
+OTHER_HISTORY: Final = 40921
 EXPECTED_OFFSET: Final = 41201
 TOO_LARGE: Final = 413
 OFFSET_OUT_OF_RANGE: Final = 41601
@@ -176,11 +178,17 @@ def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> Ap
     if isinstance(refused, ExpectedOffsetError):
         details = {"expected_offset": refused.expected_offset, "log_end_offset": refused.log_end_offset}
         return ApiError(412, EXPECTED_OFFSET, refused.message, outcome=outcome, details=details)
+    if isinstance(refused, MirrorStateError):
+        return ApiError(409, MIRROR_STATE, refused.message, outcome=outcome)
     if isinstance(refused, OffsetOutOfRangeError):
         details = {"earliest_offset": refused.earliest, "latest_offset": refused.latest}
         return ApiError(416, OFFSET_OUT_OF_RANGE, refused.message, outcome=outcome, details=details)
     if isinstance(refused, DamagedRangeError):
         return damaged_range_error(refused.message, refused.offset, refused.next_offset)
+    return _from_code(refused, outcome)
+
+
+def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
     if refused.code is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
         return ApiError(409, WRITTEN_BEFORE, refused.message, outcome=Outcome.WRITTEN)
     if refused.code in _RETRIABLE:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 from aiohttp import hdrs, web
 
-from api.http.protocol.media import RECORD_BATCH
+from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -25,6 +25,7 @@ GZIP_BYTES_MIN: Final = 1024
 THREAD_BYTES_MIN: Final = 128 * 1024
 """From here on compression takes more than half a millisecond, and a thread keeps the event loop free."""
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
+_BATCHES: Final = (RECORD_BATCH, STORE_FILE)
 
 _encode: Final = msgspec.json.Encoder().encode
 
@@ -44,7 +45,7 @@ async def compress(request: web.Request, response: web.StreamResponse) -> None:
     if not isinstance(response, web.Response) or not isinstance(response.body, bytes):
         return
     body, headers = response.body, response.headers
-    if len(body) < GZIP_BYTES_MIN or headers["Content-Type"] == RECORD_BATCH or "Content-Encoding" in headers:
+    if len(body) < GZIP_BYTES_MIN or headers["Content-Type"] in _BATCHES or "Content-Encoding" in headers:
         return
     headers["Vary"] = "Accept-Encoding"
     if not accepts_gzip(request.headers.get("Accept-Encoding")):

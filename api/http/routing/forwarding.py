@@ -19,7 +19,7 @@ from yarl import URL
 
 from api.http.protocol.errors import NODE_ONLY, RETRIABLE, ApiError, Outcome, StaleRouteError
 from api.http.protocol.in_flight import request_bytes
-from api.http.protocol.media import RECORD_BATCH
+from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.protocol.node_headers import FORWARDED, SENT_MS, TOPIC_ID
 from wire.identifiers import uuid_to_text
 
@@ -210,7 +210,7 @@ class Forwarder:
 
 async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
     """Read the whole answer. Records count as bytes in flight until they become part of this node's own answer."""
-    if call.headers.get("Accept") != RECORD_BATCH or response.content_length is None:
+    if call.headers.get("Accept") not in (RECORD_BATCH, STORE_FILE) or response.content_length is None:
         return await response.read()
     held = request_bytes().separate()
     held.reserve_answer(response.content_length)

@@ -58,7 +58,7 @@ class Route(NamedTuple):
     body: Content | None = None
     body_is_optional: bool = False
     example: Any = None
-    """A JSON body that works, with the names in `path_templates.PATH_PARTS`; of a route without a body, its query."""
+    """A JSON body that works, with the names in `path_templates.PATH_PARTS`; of a route without one, its query."""
     errors: Mapping[int, str] = {}
     """Errors that a client of this route should expect, with their cause. Those of all routes are left out."""
     path_values: Mapping[str, str | int] = {}
@@ -73,6 +73,10 @@ class Route(NamedTuple):
     @property
     def is_write(self) -> bool:
         return self.changes_state or self.method not in READING_METHODS
+
+    @property
+    def has_json_body(self) -> bool:
+        return any(media_type.endswith("json") for media_type in by_media_type(self.body))
 
     @property
     def is_open(self) -> bool:

@@ -18,6 +18,7 @@ from api.http.protocol.errors import (
     ApiError,
     Outcome,
     bad_request,
+    from_refusal,
     invalid_records,
     partition_not_found,
 )
@@ -36,8 +37,10 @@ from api.http.writes.leader_appends import (
     build_batches,
     build_idempotent_batch,
 )
+from broker.errors import read_only_error
 from broker.steps import Pace, gather, in_thread_if
 from metadata.image import Broker, Topic
+from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_not_internal
 from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
@@ -100,8 +103,11 @@ def open_produce(context: Context, request: web.Request, topic: Topic, query: Pr
     """Parse what all produce routes share; call it before the body is read.
 
     Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic: only coordinators may write there.
+    Raises ApiError (409) for a topic that is being restored.
     """
     check_not_internal(topic.name, "write to")
+    if MIRROR_SOURCE in topic.configs:
+        raise from_refusal(read_only_error(topic.name))
     producer = producer_stamp(request)
     options = ProduceOptions(
         ACKS[query.acks], query.timeout, query.expected_offset, not is_forwarded(request), producer

@@ -4,6 +4,7 @@ from api.kafka.context import Caller
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from metadata.image import Image
+from metadata.topic_configs import MIRROR_SOURCE
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 
@@ -39,7 +40,10 @@ def partition_error(image: Image, topic_name: str, partition: int) -> ErrorCode:
     """NONE if the partition can have markers; only coordinators write to their own log."""
     if topic_name == TRANSACTIONS_TOPIC:
         return ErrorCode.INVALID_TOPIC_EXCEPTION
-    return ErrorCode.NONE if has_partition(image, topic_name, partition) else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    if not has_partition(image, topic_name, partition):
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    is_read_only = MIRROR_SOURCE in image.topics[image.topic_ids[topic_name]].configs
+    return ErrorCode.POLICY_VIOLATION if is_read_only else ErrorCode.NONE
 
 
 def known_code(refused: RefusedError, version: int, *, fenced_since: int) -> ErrorCode:

@@ -60,6 +60,7 @@ async def api(tmp_path, monkeypatch):
     async with group_cluster(tmp_path) as api:
         await api.replicated("orders", [[2, 1], [3, 1], [1, 2]])
         await api.cluster.led("orders", 3)
+        await api.cluster.create("restored-orders", mirror_source="a backup")
         await api.produce("orders", 0, *["x" * 1000] * 100)
         transactions = await Transactions(api.cluster).start()
         await transactions.begin("billing-1", "orders")
@@ -77,7 +78,7 @@ def parts_of(route, **known):
 async def send_example(api, route, consumer):
     parts = parts_of(route, consumer=consumer)
     path = re.sub(r"\{(\w+)\}", lambda part: str(parts[part[1]]), route.path)
-    if route.body is None:
+    if not route.has_json_body:
         headers = {"Accept": BINARY_V2} if route.name == "pollConsumerInstance" else {}  # not all records are JSON
         return await api(route.method, path, params=route.example, headers=headers)
     media_type = next(iter(route.body)) if isinstance(route.body, Mapping) else "application/json"
@@ -107,7 +108,7 @@ async def test_every_example_works_and_its_answer_is_as_described(api):
             await api.produce("orders", 0, "1")
         if "{consumer}" in route.path:
             consumer = (await api("GET", f"{C}/consumer-groups/billing/consumers")).body["data"][0]["consumer_id"]
-        if route.body_is_optional:
+        if route.body_is_optional and route.has_json_body:
             without = await send_example(api, route._replace(body=None, example=None), consumer)
             assert without.status in route.answers, (name, without)
         answer = await send_example(api, route, consumer)

@@ -1,0 +1,171 @@
+"""`P/batches`: read a partition as the objects of a backup, and write batches at the offsets that they have.
+
+Any node forwards both to the leader. A repetition does no harm: a write names the end that it expects.
+"""
+
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import OTHER_HISTORY, TOPIC_NOT_FOUND, ApiError, bad_request
+from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.media import RECORD_BATCH, STORE_FILE, content_type, media_type_error
+from api.http.protocol.node_headers import TOPIC_ID
+from api.http.protocol.query import Query
+from api.http.protocol.replies import body_reply, json_reply
+from api.http.reads.leader_reads import LAST_STABLE_OFFSET, LOG_START_OFFSET
+from api.http.routing.context import Context, context_of, now_ms
+from api.http.routing.declared_input import query_of
+from api.http.routing.forwarding import GRACE_S, RelayedRequest
+from api.http.routing.leading import Target, WriteKind, at_leader
+from api.http.routing.paths import ABOUT_LEADER, find_partition, find_topic, is_forwarded, leader_headers
+from broker.copying.copied_batches import OFFSET_MAX, check_copied, end_marker
+from broker.replication.leader_sync_wait import wait_for_leader_syncs
+from broker.replication.replica import Replica
+from metadata.image import OPERATIONS_METADATA_VERSION, Broker
+from metadata.integers import MAX_INT32
+from metadata.topic_names import check_not_internal
+from metadata.versions import check_version
+from wire.identifiers import uuid_to_text
+from wire.record_batch import RecordBatch
+
+WAIT_S: Final = 10.0
+"""For the replicas of a write, and for the leader's answer to a read."""
+LAST_BATCH_CRC: Final = "Last-Batch-Crc"
+IS_CLEANED: Final = "Is-Cleaned"
+_ABOUT_OBJECT: Final = {
+    LOG_START_OFFSET: "The first offset of the partition.",
+    LAST_STABLE_OFFSET: "The end of what could be read.",
+    LAST_BATCH_CRC: "The CRC of the object's last batch; -1 without one.",
+    IS_CLEANED: "`true` if compaction has removed a record from the object's offsets, else `false`.",
+}
+ABOUT_OBJECT: Final = {**ABOUT_LEADER, **_ABOUT_OBJECT}
+
+OffsetField = Annotated[int, Meta(ge=0, le=OFFSET_MAX)]
+
+
+class PartitionQuery(Query):
+    topic_id: str | None = None
+    """Answer 404 if the topic has another id: it was deleted and created again."""
+
+
+class ObjectQuery(PartitionQuery, kw_only=True):
+    offset: OffsetField = 0
+    """Where the copy ends. If the partition begins later, the object begins there."""
+    last_crc: Annotated[int, Meta(ge=-1, le=2**32 - 1)] | None = None
+    """With `last_leader_epoch`, of the copy's last batch: answer 409 unless the log has that batch before `offset`."""
+    last_leader_epoch: Annotated[int, Meta(ge=-1, le=MAX_INT32)] = -1
+
+
+class CopyQuery(PartitionQuery, kw_only=True):
+    expected_offset: OffsetField
+    """Write only if the partition ends here."""
+    end_offset: OffsetField | None = None
+    """In place of a body: let the partition end here, with a marker that readers skip."""
+
+
+class CopyReceipt(Answer):
+    topic_name: str
+    partition_id: int
+    log_end_offset: int
+    """All in-sync replicas have the records below it."""
+
+
+async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
+    context = context_of(request)
+    topic = await find_topic(context, request)
+    partition = find_partition(request, topic)
+    check_not_internal(topic.name, "copy")
+    check_version(context.node.image, OPERATIONS_METADATA_VERSION, "a copy of a partition")
+    if query.topic_id not in (None, uuid_to_text(topic.topic_id)):
+        raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")
+    return Target(context, topic, partition, may_forward=not is_forwarded(request))
+
+
+async def get_batches(request: web.Request) -> web.Response:
+    query = query_of(request, ObjectQuery)
+    target = await _find_target(request, query)
+    context, topic, partition, _ = target
+
+    async def locally(replica: Replica, leader: Broker) -> tuple[bytes, dict[str, str]]:
+        data, headers = await _read_object(context, replica, query)
+        return data, headers | leader_headers(context, leader)
+
+    async def remotely(leader: Broker) -> tuple[bytes, dict[str, str]]:
+        path, asked = f"/topics/{topic.name}/partitions/{partition}/batches", dict(request.query)
+        answer = await context.forwarder.get(
+            leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
+        )
+        return answer.body, {name: answer.headers[name] for name in _ABOUT_OBJECT} | leader_headers(context, leader)
+
+    data, headers = await at_leader(target, locally=locally, remotely=remotely, wait_s=WAIT_S)
+    request_bytes().reserve_answer(len(data))
+    return body_reply(data, content_type=STORE_FILE, headers=headers)
+
+
+async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -> tuple[bytes, dict[str, str]]:
+    from archive.objects import OBJECT_BYTES  # noqa: PLC0415 - see the package
+    from broker.copying.next_object import LastBatch, ends_with, read_next_object  # noqa: PLC0415 - see the package
+
+    await wait_for_leader_syncs([replica], context.node.purgatory)
+    start_offset, end_offset = replica.earliest_offset, replica.latest_offset(committed_only=True)
+    offset = max(query.offset, start_offset)
+    if query.last_crc is not None and offset > start_offset:
+        is_continued = await ends_with(replica, offset, LastBatch(query.last_leader_epoch, query.last_crc))
+    else:
+        is_continued = offset <= replica.high_watermark
+    if not is_continued:
+        message = f"{replica.name} does not have the copy's last batch before offset {offset}: copy it from its start"
+        raise ApiError(409, OTHER_HISTORY, message)
+    max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)
+    held = request_bytes().separate()
+    held.reserve_answer(max_bytes if offset < end_offset else 0)
+    try:
+        found = await read_next_object(replica, offset, end_offset=end_offset, max_bytes=max_bytes)
+    finally:
+        held.release()
+    return bytes(found.stored.data), {
+        LOG_START_OFFSET: str(start_offset),
+        LAST_STABLE_OFFSET: str(end_offset),
+        LAST_BATCH_CRC: str(-1 if found.last_batch is None else found.last_batch.crc),
+        IS_CLEANED: "true" if found.is_cleaned else "false",
+    }
+
+
+async def post_batches(request: web.Request) -> web.Response:
+    query = query_of(request, CopyQuery)
+    target = await _find_target(request, query)
+    context, topic, partition, _ = target
+    # One batch always fits, however it came into the source.
+    body = await read_body(request, context.settings, extra_bytes=context.node.config.socket_request_max_bytes)
+    if body and (media_type := content_type(request)) != RECORD_BATCH:
+        raise media_type_error(media_type, RECORD_BATCH)
+    if bool(body) == (query.end_offset is not None):
+        raise bad_request("send either record batches, or end_offset without a body")
+    if query.end_offset is not None and query.end_offset < query.expected_offset:
+        raise bad_request(f"end_offset is {query.end_offset}: it must not be below expected_offset")
+
+    async def locally(replica: Replica, leader: Broker) -> tuple[CopyReceipt | msgspec.Raw, Broker]:
+        buffer = bytearray(body)
+        batches = check_copied(buffer, expected_offset=query.expected_offset)
+        if query.end_offset is not None and query.end_offset > query.expected_offset:
+            producer = await context.node.producer_ids.allocate()
+            buffer = end_marker(producer, end_offset=query.end_offset, now_ms=now_ms())
+            batches = [RecordBatch(buffer, 0)]
+        end_offset = await replica.append_copied(
+            buffer, batches, expected_offset=query.expected_offset, timeout_ms=int(WAIT_S * 1000)
+        )
+        return CopyReceipt(topic_name=topic.name, partition_id=partition, log_end_offset=end_offset), leader
+
+    async def remotely(leader: Broker) -> tuple[CopyReceipt | msgspec.Raw, Broker]:
+        headers = {"Content-Type": RECORD_BATCH, TOPIC_ID: uuid_to_text(topic.topic_id)}
+        path = request.rel_url.raw_path_qs
+        relayed = RelayedRequest("POST", path, headers, body, WAIT_S + GRACE_S, is_repeatable=False)
+        return msgspec.Raw((await context.forwarder.relay(leader, relayed)).body), leader
+
+    receipt, leader = await at_leader(target, locally=locally, remotely=remotely, wait_s=WAIT_S, write=WriteKind.PLAIN)
+    return json_reply(receipt, headers=leader_headers(context, leader))

@@ -1,0 +1,72 @@
+"""`C/state` and `C/topics/-/state`: what a backup holds besides the records, in the format of a checkpoint.
+
+The answer is complete or an error: it has every change that was acknowledged before the request, and all groups.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from api.http.access.rights import client_rights
+from api.http.protocol.errors import RETRIABLE, ApiError
+from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.media import STORE_FILE
+from api.http.protocol.replies import body_reply
+from api.http.routing.context import context_of, now_ms
+from api.http.routing.paths import check_cluster
+from broker.errors import OutcomeUnknownError
+from broker.groups.all_offsets import collect_all_offsets
+from broker.steps import collect, keep
+from metadata.access.acls import ResourceType
+from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.requests import AlterAclsRequest
+from metadata.versions import check_version
+from wire.errors import RefusedError
+
+if TYPE_CHECKING:
+    from aiohttp import web
+
+    from archive.checkpoints import Checkpoint
+
+
+async def get_cluster_state(request: web.Request) -> web.Response:
+    return _reply(await _read_state(request))
+
+
+async def get_topics_state(request: web.Request) -> web.Response:
+    state, rights = await _read_state(request), client_rights()
+    topics = await keep(lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), state.topics)
+    names = {topic.name for topic in topics}
+    groups = await collect(
+        (group_id, tuple(one for one in offsets if one.topic in names))
+        for group_id, offsets in state.groups.items()
+        if rights.may_see(ResourceType.GROUP, group_id)
+    )
+    return _reply(replace(state, topics=tuple(topics), groups=dict(groups), settings={}, access=None, sections={}))
+
+
+async def _read_state(request: web.Request) -> Checkpoint:
+    from broker.copying.cluster_state import cluster_state  # noqa: PLC0415 - see the package
+
+    context = context_of(request)
+    check_cluster(context, request)
+    node = context.node
+    check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
+    try:
+        await context.admin(AlterAclsRequest())  # changes nothing, and returns when this node's image is current
+        image = node.image
+        offsets = await collect_all_offsets(image, node.calls)
+    except (RefusedError, OutcomeUnknownError) as error:
+        raise ApiError(503, RETRIABLE, error.message) from None
+    control = node.authorizer.control
+    return await cluster_state(image, offsets, topic_defaults=node.topic_defaults, control=control, now_ms=now_ms())
+
+
+def _reply(state: Checkpoint) -> web.Response:
+    from archive.checkpoints import encode_checkpoint  # noqa: PLC0415 - see the package
+
+    data = encode_checkpoint(state)
+    request_bytes().reserve_answer(len(data))
+    return body_reply(data, content_type=STORE_FILE, headers={"Cache-Control": "no-store"})

@@ -1,0 +1,96 @@
+"""What `kraft backup` reads, and what `kraft restore` writes."""
+
+from typing import Final
+
+from api.http.access.needs import ALTER_CLUSTER, ALTER_TOPIC, READ_TOPIC, SEE_GROUPS, SEE_TOPIC_CONFIGS, WRITE_TOPIC
+from api.http.access.quotas import READS, WRITES
+from api.http.cluster import users
+from api.http.copying import batches, state
+from api.http.protocol.media import RECORD_BATCH, STORE_FILE
+from api.http.routing.path_templates import CLUSTER, PARTITION
+from api.http.routing.paths import ABOUT_LEADER
+from api.http.routing.route import Route
+
+_VERIFIER: Final = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "A" * 43 + "=", "server_key": "A" * 43 + "="}
+
+
+def routes() -> list[Route]:
+    return [*_batches(), *_state()]
+
+
+def _batches() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            PARTITION + "/batches",
+            batches.get_batches,
+            needs=READ_TOPIC,
+            name="readKraftObject",
+            summary="Read the next object of a backup: up to 16 MiB of batches below the last stable offset.",
+            query=batches.ObjectQuery,
+            answers={200: {STORE_FILE: bytes}},
+            answer_headers=batches.ABOUT_OBJECT,
+            errors={
+                409: "the log does not continue the copy",
+                416: "retention has deleted the records meanwhile",
+            },
+            quota=READS,
+        ),
+        Route(
+            "POST",
+            PARTITION + "/batches",
+            batches.post_batches,
+            needs=(*WRITE_TOPIC, *ALTER_TOPIC),
+            name="copyKraftBatches",
+            summary="Write record batches at the offsets that they have, to a topic with `mirror.source`.",
+            about="The batches have no producer, and their offsets rise. All in-sync replicas acknowledge them.",
+            query=batches.CopyQuery,
+            body={RECORD_BATCH: bytes},
+            body_is_optional=True,
+            example={"expected_offset": 0, "end_offset": 47},
+            path_values={"topic": "restored-orders"},
+            answers={200: batches.CopyReceipt},
+            answer_headers=ABOUT_LEADER,
+            errors={
+                409: "the topic has no `mirror.source`",
+                412: "the partition does not end at `expected_offset`",
+                413: "there are too many batches",
+            },
+            quota=WRITES,
+        ),
+    ]
+
+
+def _state() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            CLUSTER + "/state",
+            state.get_cluster_state,
+            needs=ALTER_CLUSTER,
+            name="getKraftClusterState",
+            summary="Get what a backup holds besides the records, with the verifiers of all passwords.",
+            answers={200: {STORE_FILE: bytes}},
+        ),
+        Route(
+            "GET",
+            CLUSTER + "/topics/-/state",
+            state.get_topics_state,
+            needs=(*SEE_TOPIC_CONFIGS, *SEE_GROUPS),
+            name="getKraftTopicsState",
+            summary="Get the topics' settings and the groups' offsets, for a backup of some topics.",
+            answers={200: {STORE_FILE: bytes}},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/users:restore",
+            users.post_restored_user,
+            needs=ALTER_CLUSTER,
+            name="restoreKraftUser",
+            summary="Create a user from the verifiers of a password, as a backup has them.",
+            body=users.RestoredUser,
+            example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
+            answers={201: users.UserData},
+            errors={409: "there is a user of that name"},
+        ),
+    ]

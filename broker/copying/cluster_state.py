@@ -1,0 +1,59 @@
+"""The part of a checkpoint that the image and the group coordinators have: everything but the records."""
+
+from collections.abc import Mapping
+
+from msgspec import Raw, msgpack
+
+from archive.checkpoints import (
+    GROUP_SETTINGS,
+    RETENTION_KEYS,
+    AccessCopy,
+    Checkpoint,
+    GroupOffset,
+    PartitionCopy,
+    TopicCopy,
+)
+from broker.groups.all_offsets import OffsetsByGroup
+from broker.steps import collect
+from metadata.access.access_state import AccessControl
+from metadata.broker_settings import CLUSTER_WIDE
+from metadata.image import Image, Topic
+from metadata.topic_configs import MIRROR_SOURCE, in_force
+from metadata.topic_names import INTERNAL_TOPICS
+
+
+async def cluster_state(
+    image: Image, offsets: OffsetsByGroup, *, topic_defaults: Mapping[str, str], control: AccessControl, now_ms: int
+) -> Checkpoint:
+    """A checkpoint with number 0 and empty partitions. `control`: the mode that the node applies."""
+    access = image.access
+    topics = (one for one in image.topics.values() if one.name not in INTERNAL_TOPICS)
+    groups = ((group_id, tuple(GroupOffset(*one) for one in committed)) for group_id, committed in offsets.items())
+    return Checkpoint(
+        number=0,
+        created_ms=now_ms,
+        cluster_id=image.cluster_id,
+        quorum_id=image.quorum_id,
+        topics=tuple(await collect(_topic_copy(topic, topic_defaults) for topic in topics)),
+        groups=dict(await collect(groups)),
+        settings=image.broker_configs.get(CLUSTER_WIDE, {}),
+        access=AccessCopy(
+            control=control,
+            users=access.users,
+            acls=tuple(await collect(access.acls)),
+            quotas=(*access.quotas.items(),),
+        ),
+        next_producer_id=image.next_producer_id,
+        sections={GROUP_SETTINGS: Raw(msgpack.encode(image.group_configs))},
+    )
+
+
+def _topic_copy(topic: Topic, defaults: Mapping[str, str]) -> TopicCopy:
+    return TopicCopy(
+        topic_id=topic.topic_id,
+        name=topic.name,
+        replication_factor=topic.partitions[0].target_count,
+        configs={key: value for key, value in topic.configs.items() if key != MIRROR_SOURCE},
+        retention={key: in_force(key, topic.configs, defaults) for key in RETENTION_KEYS},
+        partitions=(PartitionCopy(),) * len(topic.partitions),
+    )

@@ -1,0 +1,61 @@
+"""Appends to a topic with `mirror.source`, which keep the offsets that the batches have.
+
+Only committed records are copied, so a batch has no producer, and the log no foreign transaction (R5). Offsets may be
+missing between batches. No limit of the topic on size or time applies: the source has accepted the records.
+"""
+
+from typing import Final
+
+from broker.producer import Producer
+from wire.errors import ErrorCode, RefusedError
+from wire.markers import Marker, build_marker
+from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batches, stamp
+from wire.records import invalid
+
+BATCHES_MAX: Final = 5_000
+BYTES_MAX: Final = 16 << 20
+"""Of one append, unless it is a single batch."""
+OFFSET_SPAN_MAX: Final = 2**31 - 1
+"""One append goes into one segment, whose index counts offsets in 31 bits."""
+OFFSET_MAX: Final = 2**62
+
+
+def check_copied(buffer: Buffer, *, expected_offset: int) -> list[RecordBatch]:
+    """Return the batches of one append, which begin at `expected_offset` or later; raises RefusedError."""
+    batches: list[RecordBatch] = []
+    offset, size_bytes = expected_offset, 0
+    for batch in iterate_batches(buffer):
+        batches.append(batch)
+        if len(batches) > BATCHES_MAX or (len(batches) > 1 and len(buffer) > BYTES_MAX):
+            raise RefusedError(
+                ErrorCode.RECORD_LIST_TOO_LARGE,
+                f"send one batch, or at most {BATCHES_MAX} with at most {BYTES_MAX} bytes together",
+            )
+        if not batch.crc_is_valid():
+            raise RefusedError(ErrorCode.CORRUPT_MESSAGE, f"the CRC of the batch at byte {batch.position} is wrong")
+        if (reason := _invalid_reason(batch, offset, first_offset=batches[0].base_offset)) is not None:
+            raise invalid(f"the batch at byte {batch.position} {reason}")
+        offset, size_bytes = batch.next_offset, size_bytes + batch.size_bytes
+    if size_bytes < len(buffer):
+        raise RefusedError(ErrorCode.CORRUPT_MESSAGE, f"the batch at byte {size_bytes} is incomplete")
+    return batches
+
+
+def _invalid_reason(batch: RecordBatch, offset: int, *, first_offset: int) -> str | None:
+    _ = batch.compression  # raises for an unknown codec
+    if batch.producer_id != NO_PRODUCER_ID or batch.is_transactional or batch.is_control:
+        return "has a producer or is part of a transaction: send only committed records, without their producer"
+    if not 0 < batch.record_count <= batch.last_offset_delta + 1:
+        return f"has {batch.record_count} records in {batch.last_offset_delta + 1} offsets: leave empty batches out"
+    if not offset <= batch.base_offset <= OFFSET_MAX:
+        return f"begins at offset {batch.base_offset}: it must be from {offset} to {OFFSET_MAX}"
+    if batch.next_offset - first_offset > OFFSET_SPAN_MAX:
+        return f"ends more than {OFFSET_SPAN_MAX} offsets after the first one begins: send it in the next request"
+    return None
+
+
+def end_marker(producer: Producer, *, end_offset: int, now_ms: int) -> bytearray:
+    """A batch that makes a log end at `end_offset`, and that readers skip; kafka-go fails on an empty batch."""
+    marker = build_marker(Marker(*producer, commits=True, coordinator_epoch=0), timestamp_ms=now_ms)
+    stamp(marker, 0, base_offset=end_offset - 1, leader_epoch=0)
+    return marker

@@ -1,0 +1,54 @@
+"""Collects the committed offsets of all groups from their coordinators, for a checkpoint: all of them, or an error."""
+
+import asyncio
+from typing import TypeAlias
+
+from msgspec import Struct
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from broker.groups.group import GroupState
+from broker.groups.host import OFFSETS_TOPIC, GroupHost
+from broker.steps import Pace
+from metadata.image import Image
+from wire.errors import ErrorCode, RefusedError
+
+OffsetsByGroup: TypeAlias = dict[str, list[tuple[str, int, int, str]]]
+"""(topic, partition, offset, metadata) by group id."""
+
+
+class CoordinatedOffsets(Struct, frozen=True):
+    partitions: list[int]
+    """The partitions of the offsets topic that the broker has answered for."""
+    offsets: OffsetsByGroup
+
+
+class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True):
+    """From metadata version 4 on."""
+
+
+async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> CoordinatedOffsets:
+    """Answer for this broker's groups; raises as `GroupHost.shards`."""
+    shards, pace = groups.shards(), Pace()
+    offsets: OffsetsByGroup = {}
+    for group in [group for shard in shards for group in shard.groups.values()]:
+        if group.offsets and group.state is not GroupState.DEAD:
+            offsets[group.group_id] = [(*one, committed.offset, committed.metadata) for one, committed in group.offsets]
+        await pace.pause_if_due()
+    return CoordinatedOffsets([shard.replica.partition for shard in shards if shard.leads], offsets)
+
+
+async def collect_all_offsets(image: Image, calls: BrokerCalls) -> OffsetsByGroup:
+    """Raises RefusedError or OutcomeUnknownError if a coordinator does not answer; both are worth a retry."""
+    topic = image.topic(OFFSETS_TOPIC)
+    if topic is None:
+        return {}
+    partitions = range(len(topic.partitions))
+    leaders = sorted({leader.broker_id for one in partitions if (leader := image.leader_of(topic, one)) is not None})
+    answers = await asyncio.gather(*(calls.call(broker_id, ListAllOffsets()) for broker_id in leaders))
+    if sorted(partition for answer in answers for partition in answer.partitions) != list(partitions):
+        raise RefusedError(
+            ErrorCode.COORDINATOR_NOT_AVAILABLE,
+            f"the offsets of some groups can't be read: a partition of {OFFSETS_TOPIC} has no leader at the moment",
+        )
+    return {group_id: offsets for answer in answers for group_id, offsets in answer.offsets.items()}
