@@ -20,7 +20,7 @@ COPY metadata metadata
 COPY wire wire
 RUN pip wheel --no-cache-dir --no-deps --wheel-dir /wheel . \
     && python -m venv --without-pip /opt/kraft \
-    && pip --python /opt/kraft/bin/python install --no-cache-dir /wheel/*.whl \
+    && pip --python /opt/kraft/bin/python install --no-cache-dir "$(ls /wheel/*.whl)[s3]" \
     && /opt/kraft/bin/kraft shims
 
 FROM ${PYTHON}
