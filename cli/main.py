@@ -28,6 +28,8 @@ COMMANDS = {
     "consume": ("cli.consume:consume", "Print the records of topics."),
     "group": ("cli.group:group", "List, describe, configure, seek and delete groups."),
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
+    "backup": ("cli.backup:backup", "Copy a running cluster to a folder or to S3."),
+    "restore": ("cli.restore:restore", "Restore a backup, or some of its topics."),
     "partition": ("cli.partition:partition", "List and move partitions, and transfer their leaders."),
     "broker": ("cli.broker:broker", "List, drain and remove brokers."),
     "quorum": ("cli.quorum:quorum", "Show the metadata quorum."),

@@ -132,6 +132,12 @@ class HttpClient:
         click.get_current_context().call_on_close(client.close)
         return client
 
+    def another(self) -> "HttpClient":
+        """Create a client with the same servers for another thread; it is closed at the command's end."""
+        client = HttpClient(self.servers, timeout_s=self.timeout_s)
+        click.get_current_context().call_on_close(client.close)
+        return client
+
     @property
     def server(self) -> Server:
         """The connected server, or the next one to try."""

@@ -1,0 +1,1 @@
+"""The work of `kraft backup` and `kraft restore`, between a cluster's HTTP API and a store."""

@@ -1,0 +1,61 @@
+"""What the commands print about a checkpoint."""
+
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+from archive.checkpoints import Checkpoint
+from cli.terminal.rendering import count
+
+NAMED_MAX: Final = 5
+
+
+def size_of(checkpoint: Checkpoint) -> int:
+    return sum(partition.size_bytes for topic in checkpoint.topics for partition in topic.partitions)
+
+
+def time_text(time_ms: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ms // 1000))
+
+
+def stale_names(checkpoint: Checkpoint) -> list[str]:
+    return [f"{topic.name}-{partition}" for topic in checkpoint.topics for partition in topic.stale_partitions]
+
+
+def checkpoint_facts(checkpoint: Checkpoint) -> dict[str, Any]:
+    """For `--format json`."""
+    return {
+        "checkpoint": checkpoint.number,
+        "time": time_text(checkpoint.created_ms),
+        "cluster_id": checkpoint.cluster_id,
+        "is_whole": checkpoint.access is not None,
+        "topics": [topic.name for topic in checkpoint.topics],
+        "partitions_count": sum(len(topic.partitions) for topic in checkpoint.topics),
+        "stale_partitions": stale_names(checkpoint),
+        "groups_count": len(checkpoint.groups),
+        "users_count": 0 if checkpoint.access is None else len(checkpoint.access.users),
+        "size_bytes": size_of(checkpoint),
+    }
+
+
+def contents_text(checkpoint: Checkpoint) -> str:
+    """`3 topics, 2 groups and 1 user`."""
+    access = checkpoint.access
+    others = {"group": checkpoint.groups} | ({} if access is None else {"user": access.users, "ACL": access.acls})
+    *most, last = [
+        count(len(checkpoint.topics), "topic"),
+        *(count(len(all_), noun) for noun, all_ in others.items() if all_),
+    ]
+    return f"{', '.join(most)} and {last}" if most else last
+
+
+def names_text(names: Sequence[str]) -> str:
+    """The first few of many names."""
+    more = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")
+
+
+def lines_text(heading: str, lines: Sequence[str]) -> str:
+    """The message of a failure with many causes."""
+    more = len(lines) - NAMED_MAX
+    return "\nkraft: ".join([heading, *lines[:NAMED_MAX], *([f"and {more:,} more"] if more > 0 else [])])

@@ -1,0 +1,51 @@
+"""Reads a partition's copy as a reader of committed records would see it, in pieces of a few MiB with checked CRCs."""
+
+from collections.abc import AsyncGenerator, Iterator
+from typing import Final
+
+from archive.checkpoints import PartitionCopy
+from archive.frames import damaged_file
+from archive.manifests import Manifest
+from archive.objects import BLOCK_BYTES, ObjectHead
+from archive.partition_files import PartitionFiles
+from broker.replication.fetched import Fetched, visible_batches
+from logstore.log_answers import LogSlice
+from wire.record_batch import RecordBatch
+
+PIECE_BLOCKS: Final = 4
+
+
+async def read_manifest_of(files: PartitionFiles, copy: PartitionCopy) -> Manifest:
+    """The manifest of a copy that has one; raises StoreError, also if it lacks some of the copy's offsets."""
+    assert copy.manifest is not None
+    manifest = await files.read_manifest(copy.manifest)
+    if manifest.start_offset > copy.start_offset or manifest.end_offset < copy.end_offset:
+        place = f"{files.prefix}{copy.manifest} in {files.store.url}"
+        raise damaged_file(place, "it has fewer offsets than the checkpoint says")
+    return manifest
+
+
+async def read_pieces(
+    files: PartitionFiles, manifest: Manifest, offset: int, *, blocks_max: int = PIECE_BLOCKS
+) -> AsyncGenerator[Fetched, None]:
+    """The batches from about `offset` on; those before it are left to the caller. Raises StoreError."""
+    async for entry in files.objects_from(manifest, offset):
+        if entry.size_bytes <= blocks_max * BLOCK_BYTES:
+            stored = await files.read_object(entry)
+            yield _piece(stored.head, stored.batches, entry.base_offset, entry.end_offset)
+            continue
+        head = await files.read_head(entry)
+        for index in range(head.block_index(offset), len(head.blocks), blocks_max):
+            blocks = head.blocks[index : index + blocks_max]
+            data = await files.read_blocks(entry, blocks)
+            yield _piece(head, data, blocks[0].base_offset, blocks[-1].end_offset)
+
+
+def _piece(head: ObjectHead, data: bytes | memoryview, offset: int, end_offset: int) -> Fetched:
+    aborted = head.aborted_transactions(offset, end_offset)
+    return Fetched(LogSlice(data, offset, end_offset), end_offset, offset, end_offset, aborted=aborted)
+
+
+def committed_batches(piece: Fetched, offset: int, end_offset: int) -> Iterator[RecordBatch]:
+    """The batches with committed records that end after `offset` and by `end_offset`."""
+    return (one for one in visible_batches(piece) if one.record_count and offset < one.next_offset <= end_offset)

@@ -1,0 +1,96 @@
+"""Runs a command's jobs a few at a time, each with its own connection, and shows how far they are.
+
+Stores are asynchronous and the HTTP client blocks, so jobs are coroutines that send their requests in threads.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, TypeVar
+
+from cli.client.http_client import Answer, HttpClient
+from cli.terminal.invocation import current
+from cli.terminal.progress import StatusLine
+from cli.terminal.rendering import size
+
+WORKERS: Final = 4
+"""Each holds at most one object of 16 MiB."""
+ATTEMPT_S: Final = 15.0
+"""How long a node may take for a request before the next one is asked; a node itself waits 10 s for a leader."""
+
+Job = TypeVar("Job")
+
+
+async def run_jobs(jobs: Iterable[Job], work: Callable[[Job], Awaitable[None]]) -> None:
+    """The first error cancels the other jobs, and is raised."""
+    waiting = iter(jobs)
+
+    async def worker() -> None:
+        for job in waiting:
+            await work(job)
+
+    tasks = [asyncio.create_task(worker()) for _ in range(WORKERS)]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def run_requests(
+    client: HttpClient, jobs: Iterable[Job], work: Callable[[HttpClient, Job], Awaitable[None]]
+) -> None:
+    """As `run_jobs`; each job has a client like `client` to itself. They are closed with the command."""
+    idle = [client.another() for _ in range(WORKERS)]
+
+    async def with_client(job: Job) -> None:
+        own = idle.pop()
+        await work(own, job)
+        idle.append(own)
+
+    await run_jobs(jobs, with_client)
+
+
+async def in_threads(client: HttpClient, jobs: Iterable[Job], work: Callable[[HttpClient, Job], object]) -> None:
+    """As `run_requests`, for work that blocks."""
+
+    async def in_thread(own: HttpClient, job: Job) -> None:
+        await asyncio.to_thread(work, own, job)
+
+    await run_requests(client, jobs, in_thread)
+
+
+def turn_to_leader(client: HttpClient, answer: Answer) -> None:
+    """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
+    url = answer.headers.get("X-Leader-Url")
+    if any(server.url == url for server in client.servers):
+        while client.server.url != url:
+            client.next_server()
+
+
+class Progress:
+    """Counts bytes and partitions, and shows them on a terminal."""
+
+    def __init__(self, verb: str, partitions: Sequence[object], *, total_bytes: int | None = None) -> None:
+        self.line = StatusLine(current())
+        self.size_bytes = 0
+        self._verb = verb
+        self._partitions_count = len(partitions)
+        self._finished_count = 0
+        self._total = "" if total_bytes is None else f" of {size(total_bytes)}"
+        self._start_s = time.monotonic()
+
+    def add(self, size_bytes: int = 0, *, partitions: int = 0) -> None:
+        self.size_bytes += size_bytes
+        self._finished_count += partitions
+        if self.line.is_due:
+            rate = size(self.size_bytes / (time.monotonic() - self._start_s))
+            self.line.show(
+                f"{self._verb} {size(self.size_bytes)}{self._total} at {rate}/s, "
+                f"{self._finished_count:,} of {self._partitions_count:,} partitions"
+            )
+
+    def notice(self, text: str) -> None:
+        self.line.clear()
+        current().notice(text)

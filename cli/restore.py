@@ -1,0 +1,175 @@
+"""`kraft restore`: bring a backup into a running cluster, check one, or list its checkpoints."""
+
+import re
+from dataclasses import dataclass
+
+import click
+from msgspec.structs import replace
+
+from archive.checkpoints import Checkpoint
+from archive.opening import open_store
+from archive.store import Store, StoreError
+from archive.store_url import FolderUrl, S3Url
+from cli.client.http_client import HttpClient
+from cli.copying import state_restore
+from cli.copying.arguments import run_with_store, store_url, topic_pattern
+from cli.copying.checkpoint_choice import COLUMNS, check_files, choose_checkpoint, list_checkpoints
+from cli.copying.checkpoint_texts import (
+    checkpoint_facts,
+    contents_text,
+    lines_text,
+    names_text,
+    size_of,
+    stale_names,
+    time_text,
+)
+from cli.copying.cluster_state import read_cluster_state
+from cli.copying.topic_restore import TopicChoices, TopicRestore
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import command, current
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import count, print_document, print_rows, size
+from cli.terminal.setting_units import parse_setting
+from metadata.topic_configs import MIRROR_SOURCE
+
+
+@dataclass(frozen=True)
+class _Source:
+    url: FolderUrl | S3Url
+    number: int | None
+    pattern: re.Pattern[str] | None
+
+
+@command()
+@click.argument("url", type=store_url)
+@click.option(
+    *("--topics", "pattern"),
+    type=topic_pattern,
+    metavar="REGEX",
+    help="Only the topics whose whole name matches, with their groups' offsets; no users or ACLs.",
+)
+@click.option("--prefix", default="", metavar="TEXT", help="Put this before the topics' names; restore only topics.")
+@click.option(
+    *("-c", "--config", "settings"),
+    type=parse_setting,
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="A setting for all restored topics, such as retention.ms=30d.",
+)
+@click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: as it was]")
+@click.option("--checkpoint", "number", type=click.IntRange(min=1), metavar="N", help="[default: the newest]")
+@click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
+@click.option("--list", "lists", is_flag=True, help="Only list the checkpoints.")
+@click.option("--dry-run", is_flag=True, help="Only read and check every byte; this needs no cluster.")
+def restore(
+    *,
+    url: FolderUrl | S3Url,
+    pattern: re.Pattern[str] | None,
+    prefix: str,
+    settings: tuple[str, ...],
+    replication_factor: int | None,
+    number: int | None,
+    allow_expiry: bool,
+    lists: bool,
+    dry_run: bool,
+) -> None:
+    """Restore the backup at URL: committed records at their offsets, the groups' offsets, settings, users and ACLs.
+
+    It changes no existing topic or user, and nothing at URL. Topics are read-only until they are complete; after a
+    failure, run the same command again.
+
+    \b
+      kraft restore /mnt/backups/kraft
+      kraft restore /mnt/backups/kraft --topics orders --prefix restored-
+      kraft restore /mnt/backups/kraft --list
+    """  # noqa: D301 - click's mark for "keep these lines"
+    if lists and (dry_run or number is not None):
+        raise click.UsageError("--list goes with neither --dry-run nor --checkpoint.")
+    source = _Source(url, number, pattern)
+    choices = TopicChoices(
+        prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
+    )
+    run_with_store(_list(source) if lists else _check(source) if dry_run else _restore(source, choices))
+
+
+def _configs(settings: tuple[str, ...]) -> dict[str, str]:
+    configs = {}
+    for text in settings:
+        key, equals, value = text.partition("=")
+        if not equals or key.strip() in {"", MIRROR_SOURCE}:
+            raise click.UsageError(f"-c {text}: expected KEY=VALUE with a setting of topics, such as retention.ms=30d.")
+        configs[key.strip()] = value.strip()
+    return configs
+
+
+async def _list(source: _Source) -> None:
+    print_rows(current(), COLUMNS, await list_checkpoints(open_store(source.url), source.pattern))
+
+
+async def _choose(store: Store, source: _Source) -> Checkpoint:
+    """The checkpoint, with notices about what it lacks."""
+    checkpoint, notice = await choose_checkpoint(store, source.number, source.pattern), current().notice
+    if checkpoint.access is None and source.pattern is None:
+        notice(f"Checkpoint {checkpoint.number} has only some topics, and no users or ACLs; --list shows the others.")
+    if stale := stale_names(checkpoint):
+        notice(f"These partitions did not answer for the checkpoint, and may lack records: {names_text(stale)}.")
+    if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
+        notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")
+    return checkpoint
+
+
+def _name(checkpoint: Checkpoint) -> str:
+    return f"checkpoint {checkpoint.number} of {time_text(checkpoint.created_ms)}"
+
+
+async def _check(source: _Source) -> None:
+    store = open_store(source.url)
+    checkpoint = await _choose(store, source)
+    await check_files(store, checkpoint, reads_objects=True)
+    text = f"Every byte of {_name(checkpoint)} is intact: {contents_text(checkpoint)}, {size(size_of(checkpoint))}."
+    print_document(current(), checkpoint_facts(checkpoint), [text])
+
+
+async def _restore(source: _Source, choices: TopicChoices) -> None:
+    invocation, store = current(), open_store(source.url)
+    checkpoint = await _choose(store, source)
+    if choices.prefix:
+        checkpoint = replace(checkpoint, groups={}, settings={}, access=None, sections={})
+    client = HttpClient.of(invocation)
+    present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
+    await check_files(store, checkpoint, reads_objects=False)
+    topics = TopicRestore(client, store, checkpoint, choices)
+    await topics.check()
+    if not topics.is_opening and (running := state_restore.running_groups(client, checkpoint)):
+        invocation.confirm(
+            f"These groups have members, so their offsets can't be restored: {printable(names_text(running))}. "
+            "Stop them first. Or go on, and let them start by their auto.offset.reset?"
+        )
+    if present is not None and present.access is not None and checkpoint.access is not None:
+        await state_restore.restore_access(client, checkpoint.access, present.access)
+        await state_restore.restore_settings(client, checkpoint, present)
+    problems = await _write(client, topics, checkpoint, present)
+    facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
+    text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
+    print_document(invocation, facts, [text])
+    if problems:
+        heading = f"the offsets of {count(len(problems), 'group')} were not restored; `kraft group seek` sets them"
+        raise Failure(lines_text(heading, problems))
+
+
+async def _write(
+    client: HttpClient, topics: TopicRestore, checkpoint: Checkpoint, present: Checkpoint | None
+) -> list[str]:
+    """Write the records, then the offsets and quotas, and open the topics; returns the groups' problems."""
+    problems = []
+    try:
+        if not topics.is_opening:
+            await topics.write_records()
+            problems = await state_restore.restore_groups(client, checkpoint)
+        if present is not None and present.access is not None and checkpoint.access is not None:
+            state_restore.restore_quotas(client, checkpoint.access, present.access)
+        topics.open()
+    except (Failure, StoreError):
+        current().notice("The restore is not complete, and its topics are read-only: the same command goes on with it.")
+        raise
+    return problems
