@@ -47,12 +47,17 @@ def _start() -> tuple[Invocation, HttpClient]:
     return invocation, HttpClient.of(invocation)
 
 
+def _type_of(row: Mapping[str, Any]) -> str:
+    return f"{row['type']} (mixed)" if row["is_mixed_consumer_group"] else str(row["type"])
+
+
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _LIST_COLUMNS: Final = (
     Column("GROUP", "consumer_group_id"),
     Column("STATE", "state"),
     Column("#MEMBERS", "members_count"),
+    Column("TYPE", _type_of),
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", wide=True),
     Column("PROTOCOL", lambda row: row["protocol_type"] or "-", wide=True),
     Column("COORDINATOR", "coordinator_id", wide=True),
@@ -60,7 +65,9 @@ _LIST_COLUMNS: Final = (
 
 
 @command("list", only_prints=True)
-@click.option("--state", metavar="STATE", help="Only groups that are stable, empty, preparing-rebalance...")
+@click.option(
+    "--state", metavar="STATE", help="Only groups that are stable, empty, reconciling, preparing-rebalance..."
+)
 def list_groups(*, state: str | None) -> None:
     """List groups; with -q their names only."""
     invocation, client = _start()
@@ -105,6 +112,7 @@ _STATE_COLUMNS: Final = (
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", spare=1),
     Column("STATE", "state"),
     Column("#MEMBERS", "members_count"),
+    Column("TYPE", _type_of),
     Column("GENERATION", "generation_id", wide=True),
 )
 
@@ -112,7 +120,7 @@ _STATE_COLUMNS: Final = (
 @command(only_prints=True, cls=WatchableCommand)
 @click.argument("names", metavar="[GROUP...]", nargs=-1, shell_complete=complete_groups)
 @click.option("--members", is_flag=True, help="Show members and their number of partitions (wide: which).")
-@click.option("--state", is_flag=True, help="Show state, coordinator and assignment strategy.")
+@click.option("--state", is_flag=True, help="Show state, type, coordinator and assignment strategy.")
 @watch_option
 def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: float | None) -> None:
     """Show committed offsets, lag and members of groups; without a name, of all groups.

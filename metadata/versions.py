@@ -15,6 +15,7 @@ from metadata.image import (
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
     LATEST_TRANSACTION_VERSION,
+    OPERATIONS_METADATA_VERSION,
     TRANSACTIONS_METADATA_VERSION,
     Image,
 )
@@ -55,6 +56,12 @@ def check_transactions(image: Image) -> None:
     """Refuse a transaction (UNSUPPORTED_VERSION) while some node of the cluster might misread its markers."""
     if not image.has_transactions:
         raise _needs(image, TRANSACTIONS_METADATA_VERSION, "a transaction")
+
+
+def check_groups(image: Image, subject: str) -> None:
+    """Refuse a new kind of group (UNSUPPORTED_VERSION) while some node of the cluster might skip its records."""
+    if image.cluster_metadata_version < OPERATIONS_METADATA_VERSION:
+        raise _needs(image, OPERATIONS_METADATA_VERSION, subject)
 
 
 def check_setting(image: Image, name: str, needed: int) -> None:

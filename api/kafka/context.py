@@ -14,6 +14,7 @@ from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.stalled_producers import StalledProducers
 from api.kafka.flow.throttle import Throttle
 from api.kafka.led_replicas import LedReplicas
+from api.kafka.pattern_matches import PatternMatches
 from api.kafka.settings import KafkaSettings
 from broker.access.allowed_topics import AllowedTopics
 from broker.access.audit import Audit
@@ -148,6 +149,7 @@ class KafkaContext:
         self.login_bytes = 0
         """What clients have sent before the end of their login, and what is not handled yet."""
         self.written_topics = AllowedTopics(node.authorizer)
+        self.pattern_matches = PatternMatches(node.authorizer, lambda: node.image)
         self.stalled_producers = StalledProducers(node.transactions, image=lambda: node.image)
         self.client_pause = node.handover.clients = ClientPause()
         self.is_serving = False

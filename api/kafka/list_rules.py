@@ -41,6 +41,8 @@ LIST_RULES: Final[Mapping[ApiKey, ListRule]] = {
         {INDEXES: PARTITIONS, f"groups.{INDEXES}": f"groups.{PARTITIONS}"}, at_once=4, drops_repeats=True
     ),
     ApiKey.DESCRIBE_GROUPS: InParts({"groups": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
+    ApiKey.CONSUMER_GROUP_HEARTBEAT: ListRule(),
+    ApiKey.CONSUMER_GROUP_DESCRIBE: InParts({"group_ids": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
     ApiKey.DELETE_GROUPS: InParts({"groups_names": "results"}, at_once=100, part_entries=100, drops_repeats=True),
     ApiKey.LIST_GROUPS: AtMost(FEW_MAX, "states_filter", "types_filter"),
     # -- transactions

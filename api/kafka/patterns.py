@@ -1,7 +1,7 @@
 """Match names against a client's regular expression, in RE2's syntax as in Kafka.
 
-RE2 takes linear time and matches without the GIL; with Python's `re` one pattern could stop the node. It is the extra
-`patterns` of the package, since it lacks wheels for some platforms.
+RE2 takes linear time and matches without the GIL; with Python's `re` one pattern could stop the node. It is installed
+with Kraft only on the platforms for which it has wheels.
 """
 
 import asyncio
@@ -11,8 +11,9 @@ from typing import Final
 
 from wire.errors import ErrorCode, RefusedError
 
-PATTERN_LENGTH_MAX: Final = 256
-"""RE2 holds the GIL while it parses: about 0.1 ms for each character of the worst patterns."""
+PATTERN_LENGTH_MAX: Final = 768
+"""RE2 holds the GIL while it parses: about 0.1 ms for each character of the worst patterns. Consumers join all their
+patterns into one."""
 MEMORY_BYTES_MAX: Final = 256 * 1024
 """Of a compiled pattern; it also bounds the time to compile, and the time for each character of a name."""
 TURN_CPU_S: Final = 0.02
@@ -48,7 +49,7 @@ def _compile(pattern: str) -> Matcher:
     if len(pattern) > PATTERN_LENGTH_MAX:
         raise _invalid(f"a pattern may have {PATTERN_LENGTH_MAX} characters: use a shorter one")
     try:
-        import re2  # noqa: PLC0415 - an extra
+        import re2  # noqa: PLC0415 - it may be missing
     except ImportError:
         raise _invalid("patterns need RE2: run `pip install google-re2` where the node is installed") from None
     options = re2.Options()

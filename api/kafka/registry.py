@@ -41,6 +41,8 @@ from api.kafka.admin.access import (
 from api.kafka.admin.configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from api.kafka.context import Caller
 from api.kafka.groups import (
+    consumer_group_describe,
+    consumer_group_heartbeat,
     delete_groups,
     describe_groups,
     find_coordinator,
@@ -232,6 +234,12 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
     ),
     ApiKey.UNREGISTER_BROKER: _Api(
         unregister_broker.handle, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
+    ),
+    ApiKey.CONSUMER_GROUP_HEARTBEAT: _Api(
+        consumer_group_heartbeat.handle, group_needs.consumer_group_heartbeat, Access.CHANGES, request_scope.one_group
+    ),
+    ApiKey.CONSUMER_GROUP_DESCRIBE: _Api(
+        consumer_group_describe.handle, group_needs.consumer_group_describe, Access.READS, request_scope.groups_by_id
     ),
     ApiKey.LIST_CONFIG_RESOURCES: _Api(
         list_config_resources.handle, cluster(Operation.DESCRIBE_CONFIGS), Access.READS, request_scope.all_topics

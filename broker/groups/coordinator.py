@@ -11,6 +11,9 @@ from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
+from broker.groups.consumer import classic_members
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.requests import ConsumerRequests
 from broker.groups.context import GroupContext
 from broker.groups.group import Group, GroupState
 from broker.groups.kind import KindRecord, kind_record
@@ -32,8 +35,9 @@ class GroupCoordinator:
         self._loaded: dict[str, dict[int, list[KindRecord]]] = {}  # by group id and position in KINDS
         self._settings = settings
         self.offsets = OffsetStore(self.effects, settings, self.groups, new_group=self._new)
+        self.consumers = ConsumerRequests(self.context)
 
-    # ---- members of classic groups
+    # ---- members that use the classic protocol
 
     def join(self, call: Call, joining: Joining, now: Now) -> None:
         """Answer with a JoinGroupResponse when all members have joined."""
@@ -42,6 +46,9 @@ class GroupCoordinator:
         refusal = self._join_error(joining, group)
         if refusal is not ErrorCode.NONE:
             self.effects.answer(call, JoinGroupResponse(error_code=refusal, member_id=request.member_id))
+            return
+        if isinstance(group, ConsumerGroup):
+            self.consumers.join(call, group, joining, now)
             return
         group = group or self._new(request.group_id, now)
         assert isinstance(group, ClassicGroup), group
@@ -60,13 +67,16 @@ class GroupCoordinator:
             return ErrorCode.UNKNOWN_MEMBER_ID if request.member_id else ErrorCode.NONE
         if group.state is GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
-        return ErrorCode.NONE if isinstance(group, ClassicGroup) else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        can_join = isinstance(group, ClassicGroup | ConsumerGroup)
+        return ErrorCode.NONE if can_join else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
     def sync(self, call: Call, request: SyncGroupRequest, now: Now) -> None:
         """Answer with a SyncGroupResponse when the leader's assignments are in the log."""
         group, refusal = self._active_group(request.group_id)
         if group is None:
             self.effects.answer(call, SyncGroupResponse(error_code=refusal))
+        elif isinstance(group, ConsumerGroup):
+            self.consumers.sync(call, group, request, now)
         else:
             group.sync(call, request, now)
 
@@ -74,13 +84,19 @@ class GroupCoordinator:
         self, group_id: str, member_id: str, instance_id: str | None, generation_id: int, now: Now
     ) -> ErrorCode:
         group, refusal = self._active_group(group_id)
-        return refusal if group is None else group.heartbeat(member_id, instance_id, generation_id, now)
+        if isinstance(group, ClassicGroup):
+            return group.heartbeat(member_id, instance_id, generation_id, now)
+        return (
+            refusal if group is None else classic_members.heartbeat(group, member_id, instance_id, generation_id, now)
+        )
 
     def leave(self, group_id: str, members: Iterable[tuple[str, str | None]], now: Now) -> list[ErrorCode]:
         """Remove members, given as (member id, instance id); returns an error code for each."""
         group, refusal = self._active_group(group_id)
         if group is None:
             return [refusal for _ in members]
+        if isinstance(group, ConsumerGroup):
+            return self.consumers.leave(group, members, now)
         codes = [group.leave(member_id, instance_id, now) for member_id, instance_id in members]
         self.offsets.remove_if_unused(group)
         return codes
@@ -98,6 +114,7 @@ class GroupCoordinator:
         while (due := self.effects.deadlines.pop_due(now.monotonic_ms)) is not None:
             if (group := self.groups.get(due.group_id)) is not None:
                 group.on_deadline(due, now)
+                self.consumers.convert_if_classic(group, now)
                 self.offsets.remove_if_unused(group)
 
     # ---- the log
@@ -139,10 +156,10 @@ class GroupCoordinator:
         group = self.groups[group_id] = ClassicGroup(group_id, self.effects, self._settings, wall_ms=now.wall_ms)
         return group
 
-    def _active_group(self, group_id: str) -> tuple[ClassicGroup | None, ErrorCode]:
-        """A classic group that may have members, or the error code for a request by a member."""
+    def _active_group(self, group_id: str) -> tuple[ClassicGroup | ConsumerGroup | None, ErrorCode]:
+        """A group that may have classic members, or the error code for a request by a member."""
         group = self.groups.get(group_id)
-        if not isinstance(group, ClassicGroup):
+        if not isinstance(group, (ClassicGroup, ConsumerGroup)):
             return None, ErrorCode.UNKNOWN_MEMBER_ID if group_id else ErrorCode.INVALID_GROUP_ID
         if group.state is GroupState.DEAD:
             return None, ErrorCode.COORDINATOR_NOT_AVAILABLE

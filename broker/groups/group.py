@@ -23,6 +23,7 @@ class GroupType(StrEnum):
     """The kinds of groups, as ListGroups names them."""
 
     CLASSIC = "classic"
+    CONSUMER = "consumer"
 
 
 class GroupState(StrEnum):
@@ -31,6 +32,8 @@ class GroupState(StrEnum):
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"
     COMPLETING_REBALANCE = "CompletingRebalance"
+    ASSIGNING = "Assigning"
+    RECONCILING = "Reconciling"
     STABLE = "Stable"
     DEAD = "Dead"
 
@@ -42,6 +45,8 @@ class Event(Enum):
     PENDING_JOIN = "a member did not join with the id that it was assigned"
     REBALANCE = "the time to join is over"
     SYNC = "the time to fetch assignments is over"
+    HEARTBEAT = "the session of a member has ended, in a group that is not classic"
+    REVOCATION = "the time to give up partitions is over"
 
 
 class Deadline(NamedTuple):
@@ -93,6 +98,11 @@ class Group(ABC):
         return self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
 
     @property
+    def is_mixed(self) -> bool:
+        """Whether a group of another kind has classic members."""
+        return False
+
+    @property
     @abstractmethod
     def assignor(self) -> str:
         """The name of the strategy that assigned the partitions; empty if none is in force."""
@@ -112,6 +122,10 @@ class Group(ABC):
     @abstractmethod
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
         """The error code for a sender that may not commit these offsets (fencing); NONE if it may."""
+
+    def fetch_error(self, _member_id: str | None, _epoch: int, /) -> ErrorCode:
+        """The error code for a member that may not read the committed offsets; NONE if it may."""
+        return ErrorCode.NONE
 
     @abstractmethod
     def renew_session(self, member_id: str, now: Now) -> None:

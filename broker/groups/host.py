@@ -16,6 +16,7 @@ from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
 from broker.errors import OutcomeUnknownError
 from broker.groups.classic.member import Joining
+from broker.groups.consumer.heartbeats import Heartbeat
 from broker.groups.coordinator import GroupCoordinator
 from broker.groups.group import Group, GroupState
 from broker.groups.offset_audit import OffsetAudit, moves_back
@@ -28,6 +29,7 @@ from broker.steps import keep
 from metadata.delta import Delta
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
@@ -90,7 +92,19 @@ class GroupHost(CoordinatorHost[GroupShard]):
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
         """Handle a heartbeat; raises as `shard`."""
         shard = self.shard(group_id)
-        return shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
+        code = shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
+        if code or shard.core.effects.writes:  # in a group of KIP-848 it may set a deadline, or assign
+            shard.execute(lambda *_: None)
+        return code
+
+    def consumer_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
+        """Answer when the log has committed what the answer reveals (KIP-848)."""
+        answer = self._ask(beat.request.group_id, lambda core, call, now: core.consumers.heartbeat(call, beat, now))
+        return _or_refusal(answer, ConsumerGroupHeartbeatResponse)
+
+    def pattern_of(self, group_id: str, member_id: str) -> str:
+        """The pattern to which a member of a group of KIP-848 is subscribed, if any; raises as `shard`."""
+        return self.shard(group_id).core.consumers.pattern_of(group_id, member_id)
 
     def leave(self, group_id: str, members: Iterable[tuple[str, str | None]]) -> list[ErrorCode]:
         """Remove members, given as (member id, instance id); returns an error code for each. Raises as `shard`."""

@@ -155,6 +155,7 @@ def _group_row(group: GroupLag) -> Row:
     topic, partition = group.behind_most or (None, None)
     return {
         "consumer_group_id": group.group_id,
+        "type": group.type,
         "state": group.state,
         "members_count": group.members_count,
         "lag": group.lag,

@@ -19,6 +19,7 @@ WINDOW_S: Final = 30.0
 
 class GroupLag(NamedTuple):
     group_id: str
+    type: str
     state: str
     members_count: int
     lag: int | None
@@ -87,6 +88,7 @@ def _growth_per_s(known: Sequence[_Summary]) -> float | None:
 def _group_lag(facts: Mapping[str, Any], known: Sequence[_Summary]) -> GroupLag:
     return GroupLag(
         facts["consumer_group_id"],
+        facts["type"],
         facts["state"],
         facts["members_count"],
         known[-1].lag if known else None,

@@ -86,6 +86,7 @@ GROUPS: Final = (
     _Column("LAG", _number("lag")),
     _Column("CHANGE", _growth),
     _Column("MOST OF IT IN", _behind_most, to_right=False),
+    _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 

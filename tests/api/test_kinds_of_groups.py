@@ -14,6 +14,7 @@ from tests.api.kafka.raw_client import RawClient
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.delete_groups import DeleteGroupsRequest
 from wire.messages.describe_groups import DescribedGroupMember, DescribeGroupsRequest
 from wire.messages.heartbeat import HeartbeatRequest
@@ -129,7 +130,9 @@ async def test_over_kafka(api):
     assert is_deleted(api)
 
 
-async def test_a_classic_member_cannot_take_part(api):
+async def test_members_of_other_kinds_cannot_take_part(api):
+    request = ConsumerGroupHeartbeatRequest("g", "m", 1)
+    assert ErrorCode.GROUP_ID_NOT_FOUND == (await api.kafka.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)).error_code
     assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == (await api.kafka.ask(ApiKey.JOIN_GROUP, joining())).error_code
     beat = await api.kafka.ask(ApiKey.HEARTBEAT, HeartbeatRequest("g", 0, "w"))
     assert ErrorCode.UNKNOWN_MEMBER_ID == beat.error_code

@@ -37,6 +37,8 @@ def serve(cluster, *ports, groups=()):
         if path:
             lag = {"total_lag": 7, "max_lag": 7, "max_lag_topic_name": "orders", "max_lag_partition_id": 0}
             return 200, lag
-        return 200, {"data": [{"consumer_group_id": g, "state": "EMPTY", "members_count": 0} for g in groups]}
+        return 200, {
+            "data": [{"consumer_group_id": g, "type": "CLASSIC", "state": "EMPTY", "members_count": 0} for g in groups]
+        }
 
     cluster.rules.append(answer)

@@ -71,7 +71,10 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
     class Client:
         def get_list(self, _):
             self.now = next(moment)
-            return [{"consumer_group_id": name, "state": "STABLE", "members_count": 1} for name in ("busy", "stuck")]
+            return [
+                {"consumer_group_id": name, "type": "CLASSIC", "state": "STABLE", "members_count": 1}
+                for name in ("busy", "stuck")
+            ]
 
         def get(self, path):
             lag = 100 * (self.now if "stuck" in path else self.now % 5)
@@ -89,7 +92,13 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
 def test_a_report_fits_the_screen(space):
     traffic = {"records_in_per_s": 1234567.0, "bytes_in_per_s": 1e9, "bytes_out_per_s": 1e9, "requests_per_s": 12345.0}
     facts = {"state": "fenced", "cpu_percent": 180.0, "memory_bytes": 7e8, "free_bytes": 8e11}
-    lag = {"members_count": 3, "lag": 10**9, "lag_growth_per_s": 1e5, "max_lag_topic_name": "t" * 249}
+    lag = {
+        "type": "CONSUMER",
+        "members_count": 3,
+        "lag": 10**9,
+        "lag_growth_per_s": 1e5,
+        "max_lag_topic_name": "t" * 249,
+    }
     report = {
         "healthy": False,
         "reasons": [f"{number} " + "reason " * 60 for number in range(9)],

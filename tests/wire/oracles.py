@@ -140,7 +140,7 @@ class KafkaPython:
 
     def has(self, api, version):
         del version
-        return api.name != "UnregisterBroker"
+        return f"{api.name}Request" in kafka_classes()
 
     def encode(self, message, version):
         theirs = kafka_classes()[type(message).__name__]

@@ -4,6 +4,7 @@ field that may be null from one that happens not to be; this can.
 
 import re
 import warnings
+from importlib.resources import files
 
 import pytest
 
@@ -14,11 +15,12 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)
     from kafka.protocol.schemas.load_json import load_json  # Kafka's own files lie in kafka-python
 
+SCHEMAS = "kafka.protocol.schemas.resources"
 MESSAGES = [
     (api, cls)
     for _, api in sorted(API.items())
     for cls in (api.request, api.response)
-    if api.name != "UnregisterBroker"  # which kafka-python does not have; kio has it (test_codec_oracles.py)
+    if (files(SCHEMAS) / f"{cls.__name__}.json").is_file()  # kio has the others (test_codec_oracles.py)
 ]
 TYPES = {
     "bool": Fixed("?"),
@@ -59,7 +61,7 @@ RENAMED = {
 def schema_of(cls):
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        return load_json(cls.__name__, "kafka.protocol.schemas.resources")
+        return load_json(cls.__name__, SCHEMAS)
 
 
 def snake_case(name):

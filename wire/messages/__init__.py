@@ -17,6 +17,8 @@ from wire.messages.alter_replica_log_dirs import ALTER_REPLICA_LOG_DIRS
 from wire.messages.alter_user_scram_credentials import ALTER_USER_SCRAM_CREDENTIALS
 from wire.messages.api import Api, ApiKey
 from wire.messages.api_versions import API_VERSIONS
+from wire.messages.consumer_group_describe import CONSUMER_GROUP_DESCRIBE
+from wire.messages.consumer_group_heartbeat import CONSUMER_GROUP_HEARTBEAT
 from wire.messages.create_acls import CREATE_ACLS
 from wire.messages.create_partitions import CREATE_PARTITIONS
 from wire.messages.create_topics import CREATE_TOPICS
@@ -74,6 +76,8 @@ _ALL: Final = (
     ALTER_REPLICA_LOG_DIRS,
     ALTER_USER_SCRAM_CREDENTIALS,
     API_VERSIONS,
+    CONSUMER_GROUP_DESCRIBE,
+    CONSUMER_GROUP_HEARTBEAT,
     CREATE_ACLS,
     CREATE_PARTITIONS,
     CREATE_TOPICS,

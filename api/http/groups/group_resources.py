@@ -18,14 +18,15 @@ class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     is_simple: bool
     """It has only committed offsets and never had members: its consumers assign their own partitions."""
     partition_assignor: str
-    """The assignment strategy that the members agreed on; empty unless the group is stable."""
+    """The assignment strategy; empty for a classic group that is not stable."""
     state: StateName
     type: TypeName
     is_mixed_consumer_group: bool
+    """A group of the type CONSUMER still has classic members."""
     protocol_type: str
     """`consumer`; another word for a group of other members, such as Kafka Connect's; empty if it never had any."""
     generation_id: int
-    """The number of the last rebalance."""
+    """The number of the last rebalance; of the type CONSUMER, the group's epoch."""
     members_count: int
     coordinator_id: int
     """The broker that coordinates the group."""
@@ -66,13 +67,14 @@ class GroupFacts(Struct, omit_defaults=True):
     members_count: int
     coordinator_id: int
     type: GroupType = GroupType.CLASSIC
+    is_mixed: bool = False
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:
     is_simple = group.state is GroupState.EMPTY and not group.protocol_type
     return GroupFacts(
         group.group_id, is_simple, group.assignor, group.state, group.protocol_type or "", group.generation_id,
-        len(group.members), broker_id, group.type,
+        len(group.members), broker_id, group.type, group.is_mixed,
     )  # fmt: skip
 
 
@@ -90,7 +92,7 @@ def group_resource(links: Links, facts: GroupFacts) -> ConsumerGroupData:
         partition_assignor=facts.partition_assignor,
         state=facts.state.name,
         type=facts.type.name,
-        is_mixed_consumer_group=False,
+        is_mixed_consumer_group=facts.is_mixed,
         protocol_type=facts.protocol_type,
         generation_id=facts.generation_id,
         members_count=facts.members_count,

@@ -6,6 +6,8 @@ import msgspec
 
 from broker.groups.classic.consumer_protocol import decode_assignment, decode_subscription
 from broker.groups.group import CONSUMER
+from broker.groups.kind import KindRecord
+from broker.groups.kinds import read_kind_record
 from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_record
 from wire.codec import DecodeError
 from wire.record_batch import Record
@@ -17,10 +19,11 @@ def decode_group_record(record: Record) -> Record:
     """Return the record with a key and a value in JSON; unchanged if it is of a kind that Kraft does not know."""
     try:
         known = read_record(record.key, record.value)
+        other = read_kind_record(record.key or b"", record.value) if known is None else None
     except DecodeError:
         return record
     if known is None:
-        return record
+        return record if other is None else _decode_kind(record, other[1])
     key: dict[str, Any] = {"group": known.group_id}
     value: dict[str, Any] | None
     if isinstance(known, OffsetRecord):
@@ -29,6 +32,13 @@ def decode_group_record(record: Record) -> Record:
     else:
         value = None if known.value is None else _group(known.value)
     return record._replace(key=_encode(key), value=None if value is None else _encode(value))
+
+
+def _decode_kind(record: Record, known: KindRecord) -> Record:
+    """The fields have Kafka's names, and `type` is that of its schema."""
+    fields = msgspec.structs.asdict(known.key)
+    key = {"group": fields.pop("group_id"), "type": type(known.key).__name__.removesuffix("Key"), **fields}
+    return record._replace(key=_encode(key), value=None if known.value is None else _encode(known.value))
 
 
 def _group(value: GroupMetadataValue) -> dict[str, Any]:

@@ -89,7 +89,7 @@ def _members() -> list[Route]:
             needs=DESCRIBE_GROUP,
             name="listKafkaConsumerAssignment",
             summary="List the partitions that a member reads.",
-            about="The list is empty while the group rebalances.",
+            about="The list is empty while a classic group rebalances.",
             answers={200: consumer_groups.ConsumerAssignmentDataList},
         ),
         Route(

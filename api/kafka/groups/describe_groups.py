@@ -2,7 +2,7 @@
 
 1: throttle time. 3: authorized operations (here all; see `rights`). 4: static members (KIP-345). 5:
 flexible. 6: GROUP_ID_NOT_FOUND with a message for an unknown group, which is a group in state Dead in older versions
-(KIP-1043).
+(KIP-1043). Unlike Kafka it describes groups of KIP-848 too, for the tools that know no other API.
 """
 
 from typing import Final
@@ -21,6 +21,10 @@ from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
 
 NOT_FOUND_SINCE: Final = 6
+CLASSIC_STATES: Final = {
+    GroupState.ASSIGNING: GroupState.PREPARING_REBALANCE,
+    GroupState.RECONCILING: GroupState.COMPLETING_REBALANCE,
+}
 
 
 def handle(caller: Caller, header: RequestHeader, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
@@ -55,7 +59,7 @@ def _description(group: Group, operations: int) -> DescribedGroup:
     ]
     return DescribedGroup(
         group_id=group.group_id,
-        group_state=group.state,
+        group_state=CLASSIC_STATES.get(group.state, group.state),
         protocol_type=group.protocol_type or "",
         protocol_data=group.assignor,
         members=members,

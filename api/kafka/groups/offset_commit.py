@@ -1,7 +1,7 @@
 """OffsetCommit 2-10: store the offsets up to which a group has read.
 
 2 to 4: a retention of its own. 3: throttle time. 6: leader epochs. 7: static members (KIP-345). 8: flexible. 9:
-GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION for an unknown group (KIP-848). 10: topic ids (KIP-516).
+GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-848). 10: topic ids (KIP-516).
 
 Each partition has its own code; unknown ones do not prevent the others. The empty group id is valid: old clients
 without a group commit to it. Only members need a name.
@@ -91,6 +91,6 @@ class _Commit:
         if isinstance(answer, ErrorCode):
             return answer
         code = answer.get(TopicPartition(topic.name, partition), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        if code is ErrorCode.GROUP_ID_NOT_FOUND and self._version < NOT_FOUND_SINCE:
+        if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH) and self._version < NOT_FOUND_SINCE:
             return ErrorCode.ILLEGAL_GENERATION
         return code

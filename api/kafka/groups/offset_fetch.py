@@ -2,7 +2,7 @@
 
 2: null topics select all of the group's; an error of the whole request. 3: throttle time. 5: leader epochs. 6:
 flexible. 7: on request UNSTABLE_OFFSET_COMMIT while a transaction has an offset for the partition (KIP-447). 8: many
-groups (KIP-709). 9: the member, which matters only to the new consumer groups (KIP-848). 10: topic ids (KIP-516);
+groups (KIP-709). 9: the member and its epoch, which a group of KIP-848 checks. 10: topic ids (KIP-516);
 deleted topics are left out when all are selected.
 """
 
@@ -113,7 +113,9 @@ def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchRes
 def _group(
     shard: GroupShard, image: Image, version: int, query: OffsetFetchRequestGroup, *, stable: bool
 ) -> OffsetFetchResponseGroup:
-    offsets = shard.offsets.committed(query.group_id)
+    offsets, group = shard.offsets.committed(query.group_id), shard.groups.get(query.group_id)
+    if group is not None and (refusal := group.fetch_error(query.member_id, query.member_epoch)):
+        return OffsetFetchResponseGroup(query.group_id, error_code=refusal)
     unstable = shard.offsets.unstable_partitions(query.group_id) if stable else ()
     topics = [
         OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic))

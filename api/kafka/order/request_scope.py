@@ -15,6 +15,8 @@ from wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from wire.messages.alter_configs import AlterConfigsRequest
 from wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 from wire.messages.config_resources import TOPIC
+from wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.create_partitions import CreatePartitionsRequest
 from wire.messages.create_topics import CreateTopicsRequest
 from wire.messages.delete_groups import DeleteGroupsRequest
@@ -121,7 +123,7 @@ def partitions_with_producers(_: Caller, request: DescribeProducersRequest) -> S
 # -- groups ----------------------------------------------------------------------------------------------------------
 
 
-def one_group(_: Caller, request: OffsetCommitRequest | OffsetDeleteRequest) -> Scope:
+def one_group(_: Caller, request: OffsetCommitRequest | OffsetDeleteRequest | ConsumerGroupHeartbeatRequest) -> Scope:
     return Scope(State.GROUPS, frozenset((request.group_id,)))
 
 
@@ -135,6 +137,10 @@ def deleted_groups(_: Caller, request: DeleteGroupsRequest) -> Scope:
 
 def described_groups(_: Caller, request: DescribeGroupsRequest) -> Scope:
     return Scope(State.GROUPS, frozenset(request.groups))
+
+
+def groups_by_id(_: Caller, request: ConsumerGroupDescribeRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset(request.group_ids))
 
 
 def all_groups(*_: object) -> Scope:

@@ -8,7 +8,9 @@ from api.kafka.rights.needs import Remainder, Verdict, divide, topics, without
 from api.kafka.rights.rights import Rights
 from broker.steps import keep
 from metadata.access.acls import Operation, ResourceType
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
+from wire.messages import consumer_group_describe as described
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest
 from wire.messages.describe_groups import DescribedGroup, DescribeGroupsRequest, DescribeGroupsResponse
 from wire.messages.find_coordinator import (
@@ -79,6 +81,36 @@ def _with_operations(rights: Rights, group: DescribedGroup) -> DescribedGroup:
     if group.error_code:
         return group
     return structs.replace(group, authorized_operations=rights.operations(ResourceType.GROUP, group.group_id))
+
+
+def consumer_group_heartbeat(rights: Rights, _: int, request: ConsumerGroupHeartbeatRequest) -> None:
+    """READ on the group, and DESCRIBE on all topics that it names; a pattern matches only those with DESCRIBE."""
+    rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
+    for name in request.subscribed_topic_names or ():
+        rights.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
+
+
+def consumer_group_describe(rights: Rights, _: int, request: described.ConsumerGroupDescribeRequest) -> Remainder:
+    """DESCRIBE on each group, and on all topics that are assigned in it."""
+    allowed, refused = divide(
+        request.group_ids, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
+    )
+    refusals = [described.DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
+
+    def shown(group: described.DescribedGroup) -> described.DescribedGroup:
+        assignments = (one for member in group.members for one in (member.assignment, member.target_assignment))
+        names = {topic.topic_name for one in assignments for topic in one.topic_partitions}
+        if not all(rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name) for name in names):
+            message = f"{rights.caller.identity.principal} needs DESCRIBE on all topics of the group"
+            return described.DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message, group.group_id)
+        if group.error_code or not request.include_authorized_operations:
+            return group
+        return structs.replace(group, authorized_operations=rights.operations(ResourceType.GROUP, group.group_id))
+
+    def complete(answer: described.ConsumerGroupDescribeResponse) -> described.ConsumerGroupDescribeResponse:
+        return structs.replace(answer, groups=[*map(shown, answer.groups), *refusals])
+
+    return Remainder(structs.replace(request, group_ids=allowed), complete)
 
 
 def list_groups(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder | None:

@@ -87,7 +87,7 @@ async def _commit(
 
 def _known_code(code: ErrorCode, version: int) -> ErrorCode:
     match code:
-        case ErrorCode.GROUP_ID_NOT_FOUND:
+        case ErrorCode.GROUP_ID_NOT_FOUND | ErrorCode.STALE_MEMBER_EPOCH:
             return ErrorCode.ILLEGAL_GENERATION
         case ErrorCode.TRANSACTION_ABORTABLE if version < ABORTABLE_SINCE:
             return ErrorCode.INVALID_TXN_STATE

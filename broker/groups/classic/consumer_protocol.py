@@ -91,6 +91,14 @@ def decode_assignment(data: bytes) -> tuple[TopicPartition, ...]:
     return tuple(_flat(codec.decode(_Assignment, rest, version).assigned_partitions))
 
 
+def has_user_data(assignment: bytes) -> bool:
+    """Whether the leader's assignor has added data of its own to an assignment; raises DecodeError."""
+    if not assignment:
+        return False
+    version, rest = _versioned(assignment)
+    return bool(codec.decode(_Assignment, rest, version).user_data)
+
+
 def _flat(topics: Iterable[_TopicPartitions]) -> Iterable[TopicPartition]:
     return (TopicPartition(one.topic, partition) for one in topics for partition in one.partitions)
 

@@ -66,6 +66,20 @@ class ClassicGroup(ClassicFacts):
     def tombstones(self) -> list[LogRecord]:
         return [group_record(self.group_id, None)]
 
+    def start_sessions(self, now: Now) -> None:
+        super().start_sessions(now)
+        if self.state is GroupState.STABLE and self.leader_id is None:  # it was converted
+            self._rebalance(now)
+
+    def retire(self) -> None:
+        self.state = GroupState.DEAD
+        for member in list(self.members):
+            self._remove(member, ErrorCode.REBALANCE_IN_PROGRESS)
+        for member_id in self._pending:
+            self._clear_deadline(Event.PENDING_JOIN, member_id)
+        self._clear_deadline(Event.REBALANCE)
+        self._clear_deadline(Event.SYNC)
+
     # ---- joining
 
     def join(self, call: Call, joining: Joining, now: Now) -> None:
@@ -433,12 +447,12 @@ class ClassicGroup(ClassicFacts):
         self._remove(member)
         self._rebalance(now, is_needed=self.state is not GroupState.EMPTY)
 
-    def _remove(self, member: Member) -> None:
+    def _remove(self, member: Member, code: ErrorCode = ErrorCode.UNKNOWN_MEMBER_ID) -> None:
         member_id = member.member_id
         if (call := self.members.end_join(member)) is not None:
-            self._refuse_join(call, ErrorCode.UNKNOWN_MEMBER_ID, member_id)
+            self._refuse_join(call, code, member_id)
         if member.syncing is not None:
-            self._effects.answer(member.syncing, SyncGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID))
+            self._effects.answer(member.syncing, SyncGroupResponse(error_code=code))
             member.syncing = None
         self.members.remove(member)
         self._unsynced.pop(member_id, None)

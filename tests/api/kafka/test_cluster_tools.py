@@ -2,6 +2,7 @@
 
 import pytest
 
+from api.kafka.api_versions import GROUP_FEATURES
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
@@ -165,7 +166,9 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
     assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
     answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=4)
-    assert (ErrorCode.NONE, [4, 1]) == (answer.error_code, await finalized())
+    assert (ErrorCode.NONE, [4, 1]) == (answer.error_code, (await finalized())[:2])
+    codes = [(await update_features(client, 2, group_version=level)).error_code for level in (0, 1)]
+    assert [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE] == codes
 
 
 async def test_features_are_listed_to_clients_that_can_read_them(client):
@@ -173,7 +176,9 @@ async def test_features_are_listed_to_clients_that_can_read_them(client):
     asked = ApiVersionsRequest("test", "1")
     older, newer = [await client.ask(ApiKey.API_VERSIONS, asked, version) for version in (3, 4)]
     assert ["kraft.metadata.version"] == [one.name for one in older.supported_features]
-    assert ["kraft.metadata.version", "kraft.version", "transaction.version"] == [
+    assert [*GROUP_FEATURES, "kraft.metadata.version", "kraft.version", "transaction.version"] == [
         one.name for one in newer.supported_features
     ]
-    assert ["kraft.metadata.version", "transaction.version"] == [one.name for one in newer.finalized_features]
+    assert ["kraft.metadata.version", "transaction.version", *GROUP_FEATURES] == [
+        one.name for one in newer.finalized_features
+    ]

@@ -27,7 +27,7 @@ async def test_a_search_that_takes_too_long_ends(monkeypatch):
         await matching_names("b", itertools.repeat("a"))
 
 
-@pytest.mark.parametrize("pattern", ["a" * 257, r"\pL{1000}"], ids=["as text", "compiled"])
+@pytest.mark.parametrize("pattern", ["a" * 769, r"\pL{1000}"], ids=["as text", "compiled"])
 async def test_a_large_pattern_is_refused(pattern):
     with pytest.raises(RefusedError, match="use a"):
         await matching_names(pattern, ["a"])

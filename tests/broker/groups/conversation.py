@@ -41,6 +41,8 @@ class Conversation:
         self.image = image_with(t=1, u=1)
         self.core = GroupCoordinator(self.settings, lambda: self.image)
         self.is_prompt = is_prompt
+        self.is_full = False
+        """The log refuses all writes."""
         self.now_ms = START_MS
         self.log: list[LogRecord] = []
         """The committed records."""
@@ -186,8 +188,11 @@ class Conversation:
         effects = self.core.effects
         while effects.writes or effects.answers:
             for write in effects.take_writes():
-                write.appended()
-                self.in_doubt.append(write)
+                if self.is_full:
+                    write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now)
+                else:
+                    write.appended()
+                    self.in_doubt.append(write)
             for call, answer in effects.take_answers():
                 assert call not in self.answers, f"call {call} is answered twice"
                 self.answers[call] = answer

@@ -17,6 +17,10 @@ const TREND_MS = 30_000;
 const SPAN_MS = 120_000;
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
 
+export function typeText(group) {
+  return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
+}
+
 export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
 }
@@ -83,6 +87,7 @@ export function openGroup(root, route, group) {
         ["Change/s", changeText(perSecond)],
         ["Caught up", total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
         ["Members", count(facts.members_count)],
+        ["Type", typeText(facts), "The protocol of its members; a mixed group still has classic ones"],
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
     );

@@ -4,7 +4,7 @@ import { groupAddress } from "./addresses.js";
 import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
-import { openGroup, stateBadge } from "./group_page.js";
+import { openGroup, stateBadge, typeText } from "./group_page.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -39,6 +39,7 @@ function openList(root, route) {
     columns: [
       { title: "Group", cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id), order: (group) => group.consumer_group_id },
       { title: "State", cell: (group) => stateBadge(group.state), order: (group) => group.state, width: "110px" },
+      { title: "Type", cell: typeText, order: typeText, isWide: true, width: "140px" },
       { title: "Members", cell: (group) => count(group.members_count), isNumber: true, isWide: true, width: "90px", order: (group) => group.members_count },
       { title: "Lag", cell: lagCell, isNumber: true, width: "100px", hint: "Messages that the group has yet to read" },
       { title: "Coordinator", cell: (group) => `node ${group.coordinator_id}`, isWide: true, width: "110px", order: (group) => group.coordinator_id },

@@ -1,0 +1,84 @@
+"""ConsumerGroupDescribe 0-1: groups of KIP-848, with the present and the target assignment of each member.
+
+1: the protocol of each member (KIP-1099). Clients ask for every group here first, and with DescribeGroups after
+GROUP_ID_NOT_FOUND.
+"""
+
+from collections.abc import Iterable
+
+from api.kafka.context import Caller
+from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
+from broker.groups.assigning.subscriptions import Partition, by_topic
+from broker.groups.consumer import members
+from broker.groups.consumer.facts import ConsumerFacts
+from broker.now_or_later import NowOrLater
+from broker.steps import Pace, begin
+from metadata.image import Image
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.consumer_group_describe import (
+    CLASSIC_MEMBER,
+    CONSUMER_MEMBER,
+    Assignment,
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+    DescribedGroup,
+    Member,
+    TopicPartitions,
+)
+from wire.messages.headers import RequestHeader
+from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
+
+
+def handle(
+    caller: Caller, _: RequestHeader, request: ConsumerGroupDescribeRequest
+) -> NowOrLater[ConsumerGroupDescribeResponse]:
+    return begin(_describe_all(caller, request))
+
+
+async def _describe_all(caller: Caller, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse:
+    operations = ALL_GROUP_OPERATIONS if request.include_authorized_operations else OPERATIONS_NOT_REQUESTED
+    pace = Pace()
+    groups = [await _describe(caller, group_id, operations, pace) for group_id in request.group_ids]
+    return ConsumerGroupDescribeResponse(groups=groups)
+
+
+async def _describe(caller: Caller, group_id: str, operations: int, pace: Pace) -> DescribedGroup:
+    node = caller.listener.context.node
+    try:
+        group = node.groups.group(group_id)
+    except RefusedError as refused:
+        return DescribedGroup(error_code=refused.code, group_id=group_id)
+    if not isinstance(group, ConsumerFacts):
+        reason = "not found" if group is None else "is not a consumer group"
+        return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.", group_id)
+    image, targets = node.image, dict(group.targets)
+    return DescribedGroup(
+        group_id=group_id,
+        group_state=group.state,
+        group_epoch=group.generation_id,
+        assignment_epoch=group.assignment_epoch,
+        assignor_name=group.assignor,
+        authorized_operations=operations,
+        members=await pace.collect(_member(one, targets.get(one.member_id, ()), image) for one in list(group.members)),
+    )
+
+
+def _member(member: members.Member, target: Iterable[Partition], image: Image) -> Member:
+    return Member(
+        member_id=member.member_id,
+        instance_id=member.instance_id,
+        rack_id=member.rack_id,
+        member_epoch=member.holding.epoch,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        subscribed_topic_names=sorted(member.interest.names),
+        subscribed_topic_regex=member.interest.pattern,
+        assignment=_assignment(member.holding.assigned, image),
+        target_assignment=_assignment(target, image),
+        member_type=CLASSIC_MEMBER if member.is_classic else CONSUMER_MEMBER,
+    )
+
+
+def _assignment(partitions: Iterable[Partition], image: Image) -> Assignment:
+    topics = ((image.topics.get(topic_id), indexes) for topic_id, indexes in by_topic(partitions).items())
+    return Assignment([TopicPartitions(topic.topic_id, topic.name, indexes) for topic, indexes in topics if topic])

@@ -1,0 +1,95 @@
+"""The topics that the patterns of group members match, as far as each client may describe them.
+
+Every heartbeat asks, so the results are kept until topics or rights change; then only new names are matched.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from api.kafka.patterns import matching_names
+from broker.access.authorizer import Authorizer
+from broker.access.identity import Identity
+from broker.groups.consumer.heartbeats import Matches
+from broker.now_or_later import NowOrLater
+from broker.steps import keep
+from metadata.access.acls import Operation, ResourceType
+from metadata.image import Image
+
+PATTERNS_MAX: Final = 10_000
+IDLE_S: Final = 300.0
+"""A pattern that no heartbeat has had for so long is forgotten."""
+
+
+@dataclass(slots=True)
+class _Pattern:
+    used_s: float = 0.0
+    matching: asyncio.Lock = field(default_factory=asyncio.Lock)
+    tried: Mapping[str, object] | None = None
+    """The topics against which it was last matched."""
+    names: frozenset[str] = frozenset()
+    by_client: dict[Identity | None, Matches] = field(default_factory=dict)
+    """None: all clients, while access control is off."""
+
+
+class PatternMatches:
+    def __init__(self, authorizer: Authorizer, image: Callable[[], Image]) -> None:
+        self._authorizer = authorizer
+        self._image = image
+        self._patterns: dict[str, _Pattern] = {}  # the one used last at the end
+        self._version = 0
+        self._topics: object = None
+        self._rights = 0
+
+    def find(self, pattern: str, identity: Identity) -> NowOrLater[Matches]:
+        """The matches for a client; the future raises RefusedError(INVALID_REGULAR_EXPRESSION)."""
+        entry = self._entry(pattern)
+        client = None if self._authorizer.is_off else identity
+        known = entry.by_client.get(client)
+        if known is not None and known.version == self._present_version():
+            return known
+        return asyncio.ensure_future(self._match(pattern, entry, client))
+
+    def _entry(self, pattern: str) -> _Pattern:
+        now_s, patterns = asyncio.get_running_loop().time(), self._patterns
+        entry = patterns.pop(pattern, None) or _Pattern()
+        while patterns and (len(patterns) >= PATTERNS_MAX or next(iter(patterns.values())).used_s < now_s - IDLE_S):
+            del patterns[next(iter(patterns))]
+        entry.used_s, patterns[pattern] = now_s, entry
+        return entry
+
+    def _present_version(self) -> int:
+        topics, rights = self._image().topic_ids, self._authorizer.changes
+        if topics is not self._topics or rights != self._rights:
+            self._version, self._topics, self._rights = self._version + 1, topics, rights
+        return self._version
+
+    async def _match(self, pattern: str, entry: _Pattern, client: Identity | None) -> Matches:
+        async with entry.matching:
+            version, topics = self._present_version(), self._image().topic_ids
+            known = entry.by_client.get(client)
+            if known is not None and known.version == version:
+                return known
+            if topics is not entry.tried:
+                await self._match_new_names(pattern, entry, topics)
+            names = entry.names if client is None else await self._describable(entry.names, client)
+            if known is not None and known.topics == names:
+                names = known.topics  # the coordinator then need not compare them
+            entry.by_client[client] = Matches(pattern, names, version)
+            return entry.by_client[client]
+
+    async def _match_new_names(self, pattern: str, entry: _Pattern, topics: Mapping[str, object]) -> None:
+        try:
+            new = await matching_names(pattern, topics.keys() - (entry.tried or {}).keys())
+        except BaseException:
+            if entry.tried is None:
+                self._patterns.pop(pattern, None)
+            raise
+        entry.tried, entry.names = topics, frozenset(topics.keys() & entry.names | new)
+
+    async def _describable(self, names: frozenset[str], client: Identity) -> frozenset[str]:
+        def may_describe(name: str) -> bool:
+            return self._authorizer.may(client, Operation.DESCRIBE, ResourceType.TOPIC, name, logs_refusal=False)
+
+        return frozenset(await keep(may_describe, list(names)))

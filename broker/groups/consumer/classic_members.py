@@ -1,0 +1,167 @@
+"""The classic protocol in a group of KIP-848, for the members that have not moved yet. Pure; error codes are Kafka's.
+
+The group has no leader and waits for no member. JoinGroup is a member's step towards its target, with the owned
+partitions of its subscription; its generation is its epoch. SyncGroup gets its assignment, and Heartbeat sends it to
+JoinGroup again whenever it has a step to take.
+"""
+
+from collections.abc import Callable
+
+from broker.coordination.effects import Now
+from broker.groups.classic.consumer_protocol import Subscription, decode_subscription, encode_assignment
+from broker.groups.classic.member import Joining
+from broker.groups.consumer.facts import NO_TARGET
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.holding import Progress
+from broker.groups.consumer.members import Interest, Member
+from broker.groups.group import CONSUMER
+from wire.codec import DecodeError
+from wire.errors import ErrorCode
+from wire.messages.join_group import JoinGroupResponse
+from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+
+
+def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResponse], None], now: Now) -> None:
+    request = joining.request
+    member_id, instance_id = request.member_id or joining.new_member_id, request.group_instance_id
+    subscription = _subscription(joining)
+    old = group.members.get(member_id) if instance_id is None else group.members.of_instance(instance_id)
+    refusal = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if subscription is None else _join_error(group, joining, old)
+    if subscription is None or refusal:
+        is_assigned = refusal is ErrorCode.MEMBER_ID_REQUIRED
+        answer(JoinGroupResponse(error_code=refusal, member_id=member_id if is_assigned else request.member_id))
+        return
+    if old is not None and old.member_id != member_id:
+        old = group.hand_over(old, member_id, now)
+    member = group.put(_member(joining, member_id, subscription, old), now)
+    group.restart_session(member, now)
+    group.assign_if_due(now)
+    known_epoch, before = member.holding.epoch, member
+    member = group.reconcile(member, set(group.by_id(subscription.owned)), known_epoch, now)
+    if member is before:
+        group.store_holding(member, now)  # its commit proves that no other broker coordinates the group (G1)
+    if not member.holding.revoking:
+        group.end_wait(member_id)
+    group.await_member(member, now)
+    response = JoinGroupResponse(
+        generation_id=member.holding.epoch,
+        protocol_type=CONSUMER,
+        protocol_name=member.protocols[0].name,
+        member_id=member_id,
+    )
+    group.context.journal.when_committed(
+        lambda code: answer(JoinGroupResponse(error_code=code, member_id=request.member_id) if code else response)
+    )
+
+
+def _subscription(joining: Joining) -> Subscription | None:
+    """None unless the member is a consumer."""
+    if joining.request.protocol_type != CONSUMER or not joining.request.protocols:
+        return None
+    try:
+        return decode_subscription(joining.request.protocols[0].metadata)
+    except DecodeError:
+        return None
+
+
+def _join_error(group: ConsumerGroup, joining: Joining, old: Member | None) -> ErrorCode:
+    request, members, settings = joining.request, group.members, group.context.settings
+    has_both_ids = request.member_id and request.group_instance_id is not None
+    if has_both_ids and (refusal := group.find_member(request.member_id, request.group_instance_id)[1]):
+        return refusal
+    if old is not None and old.member_id == request.member_id and not old.is_classic:
+        return ErrorCode.UNKNOWN_MEMBER_ID
+    more_bytes = sum(len(one.metadata) for one in request.protocols)
+    more_bytes -= 0 if old is None else sum(len(one.metadata) for one in old.protocols)
+    is_full = old is None and len(members) >= settings.members_max
+    if is_full or members.classic_bytes + more_bytes > settings.group_metadata_bytes_max:
+        return ErrorCode.GROUP_MAX_SIZE_REACHED
+    if not any(members.protocols[one.name] == members.classic_count for one in request.protocols):
+        return ErrorCode.INCONSISTENT_GROUP_PROTOCOL  # they could not become a classic group again
+    needs_id = not request.member_id and request.group_instance_id is None and joining.requires_member_id
+    return ErrorCode.MEMBER_ID_REQUIRED if needs_id else ErrorCode.NONE
+
+
+def _member(joining: Joining, member_id: str, subscription: Subscription, old: Member | None) -> Member:
+    classic = joining.as_member(member_id, knows_its_id=True)
+    member = Member(
+        member_id=member_id,
+        instance_id=classic.instance_id if old is None else old.instance_id,
+        client_id=classic.client_id,
+        client_host=classic.client_host,
+        session_timeout_ms=classic.session_timeout_ms,
+        rebalance_timeout_ms=classic.rebalance_timeout_ms,
+        interest=Interest(frozenset(subscription.topics)),
+        protocols=classic.protocols,
+    )
+    if old is not None:
+        member.holding = old.holding
+    return member
+
+
+def sync(
+    group: ConsumerGroup, request: SyncGroupRequest, answer: Callable[[SyncGroupResponse], None], now: Now
+) -> None:
+    member, refusal = _find(group, request.member_id, request.group_instance_id, request.generation_id)
+    if member is not None:
+        refusal = _sync_error(group, member, request)
+        group.restart_session(member, now)
+    if member is None or refusal:
+        answer(SyncGroupResponse(error_code=refusal))
+        return
+    if not member.holding.revoking:
+        group.end_wait(member.member_id)
+    response = SyncGroupResponse(
+        protocol_type=CONSUMER,
+        protocol_name=member.protocols[0].name,
+        assignment=encode_assignment(group.by_name(member.holding.assigned)),
+    )
+    group.context.journal.when_committed(lambda code: answer(SyncGroupResponse(error_code=code) if code else response))
+
+
+def _sync_error(group: ConsumerGroup, member: Member, request: SyncGroupRequest) -> ErrorCode:
+    if request.protocol_type not in (None, CONSUMER) or request.protocol_name not in (None, member.protocols[0].name):
+        return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+    if member.holding.epoch < group.assignment_epoch and not member.holding.revoking:
+        return ErrorCode.REBALANCE_IN_PROGRESS
+    return ErrorCode.NONE
+
+
+def heartbeat(group: ConsumerGroup, member_id: str, instance_id: str | None, generation_id: int, now: Now) -> ErrorCode:
+    member, refusal = _find(group, member_id, instance_id, generation_id)
+    if member is None:
+        return refusal
+    group.restart_session(member, now)
+    group.assign_if_due(now)
+    if not _has_step(group, member):
+        return ErrorCode.NONE
+    group.await_member(member, now)
+    return ErrorCode.REBALANCE_IN_PROGRESS
+
+
+def _has_step(group: ConsumerGroup, member: Member) -> bool:
+    """A member that waits joins when all its partitions are free, since each join may stop it for a moment."""
+    holding, holders = member.holding, group.members.holders
+    if holding.epoch < group.assignment_epoch or holding.revoking:
+        return True
+    target = group.targets.get(member.member_id, NO_TARGET)
+    return holding.progress is Progress.WAITING and all(one in holding.assigned or one not in holders for one in target)
+
+
+def leave(group: ConsumerGroup, member_id: str, instance_id: str | None, now: Now) -> ErrorCode:
+    """Remove a member of either protocol; an administrator names a static one by its instance id only."""
+    if not member_id and instance_id is not None and (static := group.members.of_instance(instance_id)) is not None:
+        member_id = static.member_id
+    member, refusal = group.find_member(member_id, instance_id)
+    if member is not None:
+        group.remove(member, now)
+    return refusal
+
+
+def _find(
+    group: ConsumerGroup, member_id: str, instance_id: str | None, generation_id: int
+) -> tuple[Member | None, ErrorCode]:
+    member, refusal = group.find_member(member_id, instance_id)
+    if member is None or not member.is_classic:
+        return None, refusal or ErrorCode.UNKNOWN_MEMBER_ID
+    return (member, refusal) if generation_id == member.holding.epoch else (None, ErrorCode.ILLEGAL_GENERATION)

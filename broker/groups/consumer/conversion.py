@@ -1,0 +1,114 @@
+"""Converts a classic group to one of KIP-848 and back, while its members go on reading.
+
+Pure. Offsets and epochs continue. The records of the new kind are written before the old ones are deleted (see
+`GroupCoordinator.start_groups`). Invariant (G1): each member holds afterwards all that it may still be reading.
+"""
+
+from broker.coordination.effects import Now
+from broker.groups.assigning.subscriptions import Partition
+from broker.groups.classic.consumer_protocol import (
+    decode_assignment,
+    decode_subscription,
+    encode_assignment,
+    has_user_data,
+)
+from broker.groups.classic.group import ClassicGroup
+from broker.groups.classic.group_value import stored_value
+from broker.groups.classic.member import Member as ClassicMember
+from broker.groups.consumer.facts import FIRST_EPOCH
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.holding import Holding, Progress
+from broker.groups.consumer.members import Interest, Member
+from broker.groups.context import GroupContext
+from broker.groups.group import CONSUMER, GroupState
+from broker.groups.records import group_record
+from wire.codec import DecodeError
+from wire.errors import ErrorCode, RefusedError
+
+
+def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> ConsumerGroup:
+    """Put a group of KIP-848 in the place of a classic one; raises RefusedError(GROUP_ID_NOT_FOUND)."""
+    members = [one for one in classic.members if one.knows_its_id]
+    if members and classic.protocol_type != CONSUMER:
+        raise _not_converted(f"its members are of the type {classic.protocol_type!r}")
+    group = ConsumerGroup(classic.group_id, context, wall_ms=now.wall_ms)
+    group.generation_id = group.assignment_epoch = max(FIRST_EPOCH, classic.generation_id)
+    try:
+        if any(has_user_data(one.assignment) for one in members):
+            raise _not_converted("its assignor puts data of its own into assignments")
+        _add_members(group, classic, members)
+    except DecodeError as error:
+        raise _not_converted(f"a subscription or assignment of it is invalid ({error})") from None
+    group.update_state(now)
+    context.install(group)
+    context.journal.write([*group.all_records(now), *classic.tombstones()], lambda _: group.retire())
+    group.start_sessions(now)
+    return group
+
+
+def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[ClassicMember]) -> None:
+    """A member holds its last assignment. In a rebalance it may still own more, which its subscription names."""
+    epoch, holders = classic.generation_id, dict[Partition, str]()
+
+    def claim(member: ClassicMember, partitions: list[Partition]) -> dict[Partition, int]:
+        free = [one for one in partitions if one not in holders]
+        holders.update(dict.fromkeys(free, member.member_id))
+        return dict.fromkeys(free, 0)
+
+    assignments = [claim(one, group.by_id(decode_assignment(one.assignment))) for one in members]
+    for one, assigned in zip(members, assignments, strict=True):
+        subscription = decode_subscription(one.metadata_for(classic.protocol_name) or one.protocols[0].metadata)
+        assigned.update(claim(one, group.by_id(subscription.owned)))
+        member = Member(
+            member_id=one.member_id,
+            instance_id=one.instance_id,
+            client_id=one.client_id,
+            client_host=one.client_host,
+            session_timeout_ms=one.session_timeout_ms,
+            rebalance_timeout_ms=one.rebalance_timeout_ms,
+            interest=Interest(frozenset(subscription.topics)),
+            protocols=one.protocols,
+            holding=Holding(epoch, epoch, Progress.SETTLED, assigned),
+        )
+        group.members.put(member.member_id, member)
+        group.targets[member.member_id] = frozenset(assigned)
+
+
+def _not_converted(reason: str) -> RefusedError:
+    return RefusedError(
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        f"the classic group can't move to the consumer protocol, since {reason}: stop its members first",
+    )
+
+
+def can_be_classic(group: ConsumerGroup) -> bool:
+    """Whether all members are classic, and have one epoch that can be the generation of them all."""
+    members = group.members
+    return members.classic_count == len(members) and len({one.holding.epoch for one in members}) <= 1
+
+
+def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
+    """Put a classic group in the place of one that `can_be_classic`. It has no leader, and so begins to rebalance."""
+    context = group.context
+    classic = ClassicGroup(group.group_id, context.effects, context.settings, wall_ms=group.state_since_ms)
+    classic.protocol_type, classic.stored_count = CONSUMER, 1
+    classic.generation_id = next((one.holding.epoch for one in group.members), group.generation_id)
+    for one in group.members:
+        member = ClassicMember(
+            member_id=one.member_id,
+            instance_id=one.instance_id,
+            client_id=one.client_id,
+            client_host=one.client_host,
+            session_timeout_ms=one.session_timeout_ms,
+            rebalance_timeout_ms=one.rebalance_timeout_ms,
+            protocols=one.protocols,
+            assignment=encode_assignment(group.assignment_of(one.member_id)),
+        )
+        classic.members.add(member)
+    if group.members:
+        classic.state, classic.protocol_name = GroupState.STABLE, classic.members.voted_protocol()
+    value = stored_value(classic, {one.member_id: one.assignment for one in classic.members})
+    context.install(classic)
+    context.journal.write([group_record(group.group_id, value), *group.tombstones()])
+    context.journal.when_appended(lambda refusal: None if refusal else classic.start_sessions(now))
+    return classic

@@ -1,0 +1,130 @@
+"""What readers see of a group of KIP-848, and whose commits it accepts. Pure; only `ConsumerGroup` changes it.
+
+`generation_id` is the group's epoch, which rises with each change that needs a new assignment.
+"""
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from broker.groups.assigning.assignors import ASSIGNORS, DEFAULT_ASSIGNOR
+from broker.groups.assigning.subscriptions import Partition, Topics
+from broker.groups.classic.consumer_protocol import encode_assignment, encode_subscription
+from broker.groups.consumer.members import Member, Members
+from broker.groups.context import GroupContext
+from broker.groups.group import CONSUMER, Group, GroupType
+from broker.groups.offsets import OffsetsToCommit, TopicPartition
+from metadata.group_configs import CONSUMER_SESSION_TIMEOUT
+from wire.errors import ErrorCode
+
+FIRST_EPOCH: Final = 1
+"""Members join with epoch 0, and must get another one even before they are part of an assignment."""
+NO_TARGET: Final[frozenset[Partition]] = frozenset()
+
+
+class ConsumerFacts(Group):
+    type = GroupType.CONSUMER
+    members: Members
+
+    def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
+        super().__init__(group_id, wall_ms=wall_ms)
+        self.context = context
+        self.protocol_type = CONSUMER
+        self.members = Members()
+        self.generation_id = self.assignment_epoch = FIRST_EPOCH
+        self.targets: dict[str, frozenset[Partition]] = {}
+        """By member id, the assignment of `assignment_epoch`."""
+        self.assigned_topics: Topics | None = None
+        """The topics of that assignment; None until this coordinator has made or checked it."""
+
+    def __repr__(self) -> str:
+        return f"Group({self.group_id!r}, {self.state}, epoch {self.generation_id}, {len(self.members)} members)"
+
+    @property
+    def is_mixed(self) -> bool:
+        return self.members.classic_count > 0
+
+    @property
+    def session_timeout_ms(self) -> int:
+        """Of the members that do not use the classic protocol."""
+        default = self.context.settings.consumer_session_timeout_ms
+        return self.context.number(self.group_id, CONSUMER_SESSION_TIMEOUT, default)
+
+    @property
+    def assignor(self) -> str:
+        """The one that most members ask for."""
+        votes = self.members.assignors
+        return max(ASSIGNORS, key=votes.__getitem__) if votes else DEFAULT_ASSIGNOR
+
+    def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
+        member = self.members.get(member_id)
+        return () if member is None else self.by_name(member.holding.partitions())
+
+    def by_name(self, partitions: Iterable[Partition]) -> list[TopicPartition]:
+        """The partitions whose topics exist."""
+        topics = self.context.image().topics
+        return [TopicPartition(topic.name, index) for topic_id, index in partitions if (topic := topics.get(topic_id))]
+
+    def by_id(self, partitions: Iterable[TopicPartition]) -> list[Partition]:
+        """The partitions whose topics exist."""
+        topic_ids = self.context.image().topic_ids
+        return [(topic_ids[name], index) for name, index in partitions if name in topic_ids]
+
+    def encode_member(self, member_id: str) -> tuple[bytes, bytes]:
+        subscription = encode_subscription(sorted(self.members.topics[member_id]))
+        return subscription, encode_assignment(self.assignment_of(member_id))
+
+    def topics_in_use(self) -> Collection[str]:
+        return self.members.subscriptions.topic_names
+
+    # ---- fencing
+
+    def find_member(self, member_id: str, instance_id: str | None) -> tuple[Member | None, ErrorCode]:
+        """The member with both ids, or None and the error code."""
+        member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)
+        if member is None:
+            return None, ErrorCode.UNKNOWN_MEMBER_ID
+        return (member, ErrorCode.NONE) if member.member_id == member_id else (None, ErrorCode.FENCED_INSTANCE_ID)
+
+    def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
+        """Commits without a member are treated as in a classic group; a member's must pass `_may_commit` (G2)."""
+        has_no_member = not commit.member_id and commit.instance_id is None
+        if commit.generation_id < 0 and (not self.members or (in_transaction and has_no_member)):
+            return ErrorCode.NONE
+        member, refusal = self.find_member(commit.member_id, commit.instance_id)
+        if member is None or self._may_commit(member, commit):
+            return refusal
+        return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
+
+    def _may_commit(self, member: Member, commit: OffsetsToCommit) -> bool:
+        """Whether the member has held each partition since the epoch of the commit (KIP-1251).
+
+        With its present epoch it may also commit partitions that no other member has or is about to get. Kafka accepts
+        those of others too, so that a commit that a client repeats with a newer epoch moves their offsets back.
+        """
+        epoch, holding, topic_ids = commit.generation_id, member.holding, self.context.image().topic_ids
+        if not 0 <= epoch <= holding.epoch:
+            return False
+        for name, index in commit.offsets:
+            partition = (topic_ids[name], index) if name in topic_ids else None
+            since = None if partition is None else holding.held_since(partition)
+            if since is not None:
+                if epoch < since:
+                    return False
+            elif epoch < holding.epoch or (partition is not None and self._is_of_another(member, name, partition)):
+                return False
+        return True
+
+    def _is_of_another(self, member: Member, topic: str, partition: Partition) -> bool:
+        if partition in self.members.holders:
+            return True
+        return topic in self.topics_in_use() and partition not in self.targets.get(member.member_id, NO_TARGET)
+
+    def fetch_error(self, member_id: str | None, epoch: int, /) -> ErrorCode:
+        if epoch < 0:
+            return ErrorCode.NONE
+        member = self.members.get(member_id or "")
+        if member is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        if epoch == member.holding.epoch:
+            return ErrorCode.NONE
+        return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH

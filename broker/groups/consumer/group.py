@@ -1,0 +1,310 @@
+"""One group of KIP-848: its members, its target assignment, and their records.
+
+Pure. These are the changes of which both protocols of members are made (`heartbeats.py`, `classic_members.py`). Each
+goes to the journal with its records and its undoing, so the group is always what its log says. Invariants:
+- G1: a member gets a partition only while no other holds it;
+- G3: the target assignment is made again, at a request, when subscriptions or their topics have changed;
+- a member is removed when its session ends, or when it takes longer than its rebalance timeout to give up partitions.
+"""
+
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from typing import Final
+
+from broker.coordination.effects import LogRecord, Now
+from broker.groups.assigning.assignors import ASSIGNORS
+from broker.groups.assigning.subscriptions import Partition, Topics
+from broker.groups.consumer import records
+from broker.groups.consumer.facts import NO_TARGET, ConsumerFacts
+from broker.groups.consumer.holding import Progress, next_holding
+from broker.groups.consumer.members import Member
+from broker.groups.context import GroupContext
+from broker.groups.group import Deadline, Event, GroupState
+from broker.groups.journal import Undo
+from metadata.group_configs import CONSUMER_ASSIGNMENT_INTERVAL
+from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH
+
+ASSIGNED_PER_MS: Final = 10
+"""After an assignment a group waits 1 ms for so many members and partitions. That is some 20 times as long as the work
+took, so members that join together share one assignment."""
+
+
+class ConsumerGroup(ConsumerFacts):
+    def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
+        super().__init__(group_id, context, wall_ms=wall_ms)
+        self.unsent: set[str] = set()
+        """The members that may not have got their latest assignment."""
+        self.matched_at: dict[str, int] = {}
+        """By member id, the `Matches.version` of its last heartbeat."""
+        self._checked_index = -1  # of the image with which `assigned_topics` was compared
+        self._next_assignment_ms = 0.0
+
+    # ---- members
+
+    def put(self, member: Member, now: Now) -> Member:
+        """Add a member, or store what has changed about it; a new interest needs a new assignment."""
+        old = self.members.get(member.member_id)
+        if old is not None and _metadata(old) == _metadata(member):
+            return old
+        self._store(member, now, records.member_record(self.group_id, member))
+        if old is None or old.interest != member.interest:
+            self._forget_unused_pattern(old)
+            self._raise_epoch(now)
+        return member
+
+    def hand_over(self, old: Member, member_id: str, now: Now) -> Member:
+        """Give a static member's place, with its assigned partitions, to its next process."""
+        holding = old.holding._replace(
+            epoch=0, previous_epoch=0, progress=Progress.WAITING, assigned=dict.fromkeys(old.holding.assigned, 0)
+        )
+        new = replace(old, member_id=member_id, holding=holding._replace(revoking={}))
+        target = self.targets.get(old.member_id, NO_TARGET)
+        self._drop(old, now)
+        self._store(new, now, records.member_record(self.group_id, new), records.holding_record(self.group_id, new))
+        self._set_targets({member_id: target})
+        return new
+
+    def keep_place(self, member: Member, now: Now) -> None:
+        """A static member has stopped. Until its session ends, the partitions of its target wait for its return."""
+        target = self.targets.get(member.member_id, NO_TARGET)
+        assigned = {one: since for one, since in member.holding.assigned.items() if one in target}
+        holding = member.holding._replace(
+            epoch=STATIC_LEAVE_EPOCH, progress=Progress.WAITING, assigned=assigned, revoking={}
+        )
+        if holding != member.holding:
+            self.store_holding(replace(member, holding=holding), now)
+
+    def remove(self, member: Member, now: Now) -> None:
+        """Remove a member; its partitions are free at once."""
+        self._drop(member, now)
+        self._forget_unused_pattern(member)
+        self._raise_epoch(now)
+        if not self.members:
+            self._finish_assignment({}, now)  # its time is that from which the offsets expire
+
+    def reconcile(self, member: Member, owned: AbstractSet[Partition] | None, known_epoch: int, now: Now) -> Member:
+        """Move a member towards its target. It has sent `known_epoch`, and `owned` as in `next_holding`."""
+        member_id, holders = member.member_id, self.members.holders
+        topics, subscribed = self.context.image().topics, self.members.topics[member_id]
+        target = {
+            one
+            for one in self.targets.get(member_id, NO_TARGET)
+            if (topic := topics.get(one[0])) and topic.name in subscribed  # the next assignment may be still to come
+        }
+        holding = next_holding(
+            member.holding,
+            target,
+            self.assignment_epoch,
+            owned=owned,
+            is_free=lambda one: holders.get(one, member_id) == member_id,
+        )
+        if holding == member.holding:
+            return member
+        if holding.assigned.keys() != member.holding.assigned.keys():
+            self.unsent.add(member_id)
+        member = replace(member, holding=holding._replace(previous_epoch=known_epoch))
+        self.store_holding(member, now)
+        return member
+
+    def store_holding(self, member: Member, now: Now) -> None:
+        self._store(member, now, records.holding_record(self.group_id, member))
+
+    def is_settled(self, member: Member) -> bool:
+        """Whether the member has all of an assignment that is up to date."""
+        return member.holding.progress is Progress.SETTLED and member.holding.epoch == self.generation_id
+
+    # ---- patterns
+
+    def store_matches(self, member: Member, before: frozenset[str], version: int, now: Now) -> None:
+        """Store the member's new matches of its pattern, and presume them for those that had the same `before`.
+
+        So a new topic is divided among all at once. A member with other rights corrects that with its own heartbeat.
+        """
+        interest = member.interest
+        value = records.ConsumerGroupRegularExpressionValue(
+            sorted(interest.matches), self.context.image().applied_index, now.wall_ms
+        )
+        self._write([records.pattern_record(self.group_id, interest.pattern, value)])
+        for other in list(self.members):
+            is_alike = (other.interest.pattern, other.interest.matches) == (interest.pattern, before)
+            if is_alike and self.matched_at.get(other.member_id) != version:
+                self._store(replace(other, interest=other.interest._replace(matches=interest.matches)), now)
+
+    def _forget_unused_pattern(self, old: Member | None) -> None:
+        if old is not None and old.interest.pattern and old.interest.pattern not in self.members.patterns:
+            self._write([records.pattern_record(self.group_id, old.interest.pattern, None)])
+
+    # ---- the target assignment
+
+    def assign_if_due(self, now: Now) -> None:
+        """Make a new assignment if members or their topics have changed, unless the last one is too recent."""
+        image, is_outdated = self.context.image(), self.generation_id > self.assignment_epoch
+        is_checked = not is_outdated and image.applied_index == self._checked_index
+        if is_checked or now.monotonic_ms < self._next_assignment_ms:
+            return
+        self._checked_index = image.applied_index
+        topics = self.members.subscriptions.existing_topics(image)
+        if not is_outdated and topics == self.assigned_topics:
+            return
+        changed = self._changed_targets(topics)
+        size = len(self.members) + sum(topic.partitions_count for topic in topics.values())
+        default_ms = self.context.settings.consumer_assignment_interval_ms
+        interval_ms = self.context.number(self.group_id, CONSUMER_ASSIGNMENT_INTERVAL, default_ms)
+        self._next_assignment_ms = now.monotonic_ms + max(interval_ms, size // ASSIGNED_PER_MS)
+        if not is_outdated and not changed:
+            self.assigned_topics = topics
+            return
+        if not is_outdated:
+            self._raise_epoch(now)
+        self._set_targets(changed)
+        self._finish_assignment(topics, now)
+        for member in [one for one in self.members if one.holding.epoch == STATIC_LEAVE_EPOCH]:
+            self.keep_place(member, now)
+
+    def _changed_targets(self, topics: Topics) -> dict[str, frozenset[Partition]]:
+        owners = dict(self.members.holders)  # so a partition stays if the member that it was meant for has left
+        for member_id, target in self.targets.items():
+            owners.update(dict.fromkeys(target, member_id))
+        ordered = sorted(self.members, key=lambda one: (one.instance_id is None, one.instance_id or one.member_id))
+        members = {one.member_id: self.members.topics[one.member_id] for one in ordered}
+        targets = {one: frozenset(own) for one, own in ASSIGNORS[self.assignor](members, topics, owners).items()}
+        return {one: target for one, target in targets.items() if target != self.targets.get(one, NO_TARGET)}
+
+    def _set_targets(self, targets: Mapping[str, frozenset[Partition]]) -> None:
+        before = {member_id: self.targets.get(member_id, NO_TARGET) for member_id in targets}
+        self.targets.update(targets)
+        written = [records.target_record(self.group_id, *one) for one in targets.items()]
+        self._write(written, lambda _: self.targets.update(before))
+
+    def _raise_epoch(self, now: Now) -> None:
+        def undo(now: Now) -> None:
+            self.generation_id -= 1
+            self.update_state(now)
+
+        self.generation_id += 1
+        self._write([records.epoch_record(self.group_id, self.generation_id)], undo)
+        self.update_state(now)
+
+    def _finish_assignment(self, topics: Topics, now: Now) -> None:
+        before = self.assignment_epoch
+
+        def undo(now: Now) -> None:
+            self.assignment_epoch, self.assigned_topics, self._checked_index = before, None, -1
+            self.update_state(now)
+
+        self.assignment_epoch, self.assigned_topics = self.generation_id, topics
+        self._write([records.assignment_record(self.group_id, self.assignment_epoch, now.wall_ms)], undo)
+        self.update_state(now)
+
+    # ---- time
+
+    def start_sessions(self, now: Now) -> None:
+        for member in self.members:
+            self.unsent.add(member.member_id)
+            self.restart_session(member, now)
+            if member.holding.revoking:
+                self.await_member(member, now)
+
+    def renew_session(self, member_id: str, now: Now) -> None:
+        """Only for classic members: another one that commits and sends no heartbeats would never give anything up."""
+        if (member := self.members.get(member_id)) is not None and member.is_classic:
+            self.restart_session(member, now)
+
+    def restart_session(self, member: Member, now: Now) -> None:
+        if not member.is_classic:
+            member.session_timeout_ms = self.session_timeout_ms
+        deadline = Deadline(Event.HEARTBEAT, self.group_id, member.member_id)
+        self.context.effects.deadlines.set(deadline, now.monotonic_ms + member.session_timeout_ms)
+
+    def await_member(self, member: Member, now: Now) -> None:
+        """Remove the member after its rebalance timeout, unless `end_wait` comes first."""
+        deadline = Deadline(Event.REVOCATION, self.group_id, member.member_id)
+        self.context.effects.deadlines.set_if_earlier(deadline, now.monotonic_ms + member.rebalance_timeout_ms)
+
+    def end_wait(self, member_id: str) -> None:
+        self.context.effects.deadlines.clear(Deadline(Event.REVOCATION, self.group_id, member_id))
+
+    def on_deadline(self, deadline: Deadline, now: Now) -> None:
+        member = self.members.get(deadline.member_id)
+        if member is not None and deadline.event in (Event.HEARTBEAT, Event.REVOCATION):
+            self.remove(member, now)
+
+    def retire(self) -> None:
+        for member in self.members:
+            self._clear_deadlines(member.member_id)
+
+    def _clear_deadlines(self, member_id: str) -> None:
+        self.end_wait(member_id)
+        self.context.effects.deadlines.clear(Deadline(Event.HEARTBEAT, self.group_id, member_id))
+
+    # ---- the log
+
+    def all_records(self, now: Now) -> list[LogRecord]:
+        """The records of a group that was converted, and so has no patterns."""
+        group_id, written = self.group_id, [records.epoch_record(self.group_id, self.generation_id)]
+        for member in self.members:
+            target = records.target_record(group_id, member.member_id, self.targets[member.member_id])
+            written += [records.member_record(group_id, member), target, records.holding_record(group_id, member)]
+        return [*written, records.assignment_record(group_id, self.assignment_epoch, now.wall_ms)]
+
+    def tombstones(self) -> list[LogRecord]:
+        """A group is deleted or converted only without patterns, which go with their last member."""
+        members = (records.member_tombstones(self.group_id, member.member_id) for member in self.members)
+        return [*(record for one in members for record in one), *records.group_tombstones(self.group_id)]
+
+    def update_state(self, now: Now) -> None:
+        if not self.members:
+            state = GroupState.EMPTY
+        elif self.generation_id > self.assignment_epoch:
+            state = GroupState.ASSIGNING
+        elif self.members.settled[self.assignment_epoch] < len(self.members):
+            state = GroupState.RECONCILING
+        else:
+            state = GroupState.STABLE
+        if state is not self.state:
+            self.state, self.state_since_ms = state, now.wall_ms
+
+    def _store(self, member: Member, now: Now, *written: LogRecord) -> None:
+        old = self.members.get(member.member_id)
+        self._place(member.member_id, member, now)
+        self._write(list(written), lambda now: self._place(member.member_id, old, now))
+
+    def _drop(self, member: Member, now: Now) -> None:
+        member_id, target = member.member_id, self.targets.get(member.member_id, NO_TARGET)
+
+        def undo(now: Now) -> None:
+            self._place(member_id, member, now)
+            self.targets[member_id] = target
+
+        self._place(member_id, None, now)
+        self._write(records.member_tombstones(self.group_id, member_id), undo)
+
+    def _place(self, member_id: str, new: Member | None, now: Now) -> None:
+        """Change a member in memory with its deadlines, both to make a change and to undo one."""
+        old = self.members.get(member_id)
+        self.members.put(member_id, new)
+        if new is None:
+            self._clear_deadlines(member_id)
+            self.unsent.discard(member_id)
+            self.matched_at.pop(member_id, None)
+            self.targets.pop(member_id, None)
+        elif old is None:
+            self.unsent.add(member_id)
+            self.restart_session(new, now)
+        if new is not None and new.holding.revoking != ({} if old is None else old.holding.revoking):
+            self.end_wait(member_id)
+            if new.holding.revoking:
+                self.await_member(new, now)
+        self.update_state(now)
+
+    def _write(self, written: list[LogRecord], undo: Undo | None = None) -> None:
+        self.stored_count += 1
+        self.context.journal.write(written, undo)
+
+
+def _metadata(member: Member) -> tuple[object, ...]:
+    """All that a member says about itself."""
+    timeouts = (member.rebalance_timeout_ms, member.session_timeout_ms if member.is_classic else None)
+    client = (member.instance_id, member.client_id, member.client_host, member.rack_id)
+    return timeouts, client, member.interest, member.protocols

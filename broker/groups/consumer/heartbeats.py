@@ -1,0 +1,256 @@
+"""The protocol of the members that send ConsumerGroupHeartbeat (KIP-848). Pure; rules and error codes are Kafka's.
+
+A refusal (RefusedError) comes before any change. Invariant (G1): an answer with a new epoch or new partitions waits for
+the commit of a write, which also proves that no other broker coordinates the group.
+"""
+
+from collections.abc import Callable
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import Now
+from broker.groups.assigning.assignors import ASSIGNORS
+from broker.groups.assigning.subscriptions import Names, Partition, by_topic
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.members import NO_NAMES, Interest, Member
+from metadata.group_configs import CONSUMER_HEARTBEAT_INTERVAL
+from wire.decoding import TEXT_BYTES_MAX
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.consumer_group_heartbeat import (
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
+    Assignment,
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    TopicPartitions,
+)
+
+WAITING_INTERVAL_MS: Final = 500
+"""The longest interval of a member that waits for partitions. Kafka keeps its 5 s, for each step of a rebalance."""
+UNCHANGED: Final = -1
+
+Answer = Callable[[ConsumerGroupHeartbeatResponse], None]
+
+
+class Matches(NamedTuple):
+    """The topics that match a pattern and that a client may describe."""
+
+    pattern: str
+    topics: Names
+    version: int
+    """Changes whenever topics or rights do."""
+
+
+class Heartbeat(NamedTuple):
+    """A request with a member id, and its context."""
+
+    request: ConsumerGroupHeartbeatRequest
+    client_id: str
+    client_host: str
+    matches: Matches | None = None
+    """For the pattern in the request, or else for the member's."""
+
+
+def refusal_of(refused: RefusedError) -> ConsumerGroupHeartbeatResponse:
+    return ConsumerGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
+
+
+def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSettings) -> None:
+    """Refuse a request that is invalid in any group."""
+    for name in ("group_id", "member_id", "instance_id", "rack_id"):
+        text = getattr(request, name)
+        if text is not None and (not text.strip() or len(text.encode()) > TEXT_BYTES_MAX):
+            raise _invalid(f"{name} must have from 1 to {TEXT_BYTES_MAX} bytes")
+    names, epoch = request.subscribed_topic_names, request.member_epoch
+    if epoch < STATIC_LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None):
+        raise _invalid(f"member_epoch can't be {epoch}: -1 leaves the group, and -2 needs an instance_id")
+    if request.rebalance_timeout_ms < (0 if epoch == JOIN_EPOCH else UNCHANGED):
+        raise _invalid(f"rebalance_timeout_ms can't be {request.rebalance_timeout_ms}: a member joins with its own")
+    if epoch == JOIN_EPOCH and request.topic_partitions != []:
+        raise _invalid("a member that joins owns nothing: topic_partitions must be empty")
+    if epoch == JOIN_EPOCH and names is None and request.subscribed_topic_regex is None:
+        raise _invalid("a member joins with subscribed_topic_names or subscribed_topic_regex")
+    if names and sum(len(name.encode()) for name in names) > settings.member_metadata_bytes_max:
+        raise _invalid(f"subscribed_topic_names may have {settings.member_metadata_bytes_max} bytes: use a pattern")
+    if request.server_assignor is not None and request.server_assignor not in ASSIGNORS:
+        raise RefusedError(
+            ErrorCode.UNSUPPORTED_ASSIGNOR,
+            f"ServerAssignor {request.server_assignor[:100]} is not supported. "
+            f"Supported assignors: {', '.join(ASSIGNORS)}.",
+        )
+
+
+def _invalid(message: str) -> RefusedError:
+    return RefusedError(ErrorCode.INVALID_REQUEST, message)
+
+
+def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> None:
+    """Add a member, or let one begin again without partitions; a static one takes the place of its predecessor."""
+    request = beat.request
+    member = group.members.get(request.member_id)
+    former = None if request.instance_id is None else group.members.of_instance(request.instance_id)
+    is_replaced = former is not None and former is not member
+    if former is not None and is_replaced and not former.is_classic and former.holding.epoch != STATIC_LEAVE_EPOCH:
+        raise RefusedError(
+            ErrorCode.UNRELEASED_INSTANCE_ID,
+            f"member {former.member_id[:100]!r} has this group.instance.id: stop it, or wait until its session ends",
+        )
+    _check_size(group, request.subscribed_topic_names)
+    if former is not None and is_replaced:
+        if member is not None:
+            group.remove(member, now)
+        member = group.hand_over(former, request.member_id, now)
+    _answer_member(group, member, beat, answer, now)
+
+
+def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> None:
+    request = beat.request
+    member = _find(group, request)
+    holding, epoch = member.holding, request.member_epoch
+    if epoch == holding.epoch != holding.previous_epoch:  # so a late copy of an earlier request confirms nothing
+        member.holding = holding._replace(previous_epoch=epoch)
+    elif epoch != holding.epoch:
+        owned = _owned(request)
+        has_lost_answer = epoch == holding.previous_epoch and holding.epoch != STATIC_LEAVE_EPOCH
+        if not has_lost_answer or owned is None or not owned <= set(holding.partitions()):
+            raise RefusedError(
+                ErrorCode.FENCED_MEMBER_EPOCH,
+                f"the member has epoch {holding.epoch}, not {epoch}: it must give up its partitions and join again",
+            )
+    _check_size(group, request.subscribed_topic_names)
+    _answer_member(group, member, beat, answer, now)
+
+
+def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: Answer, now: Now) -> None:
+    member = _find(group, request)
+    if request.member_epoch == STATIC_LEAVE_EPOCH:
+        group.keep_place(member, now)
+    else:
+        group.remove(member, now)
+    response = ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)
+    group.context.journal.when_committed(lambda code: answer(_not_stored(code) if code else response))
+
+
+def _find(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> Member:
+    member, code = group.find_member(request.member_id, request.instance_id)
+    if code is ErrorCode.FENCED_INSTANCE_ID:
+        raise RefusedError(code, "another member has this group.instance.id now: give each process its own")
+    if member is None or member.is_classic:
+        raise unknown_member()
+    return member
+
+
+def unknown_member() -> RefusedError:
+    return RefusedError(ErrorCode.UNKNOWN_MEMBER_ID, "the group does not have this member: it must join again")
+
+
+def _check_size(group: ConsumerGroup, names: list[str] | None) -> None:
+    subscriptions, limit = group.members.subscriptions, group.context.settings.group_metadata_bytes_max
+    if names and subscriptions.names_bytes > limit and frozenset(names) not in subscriptions:
+        raise RefusedError(
+            ErrorCode.GROUP_MAX_SIZE_REACHED,
+            f"the different subscriptions of the group have more than {limit} bytes: use several groups",
+        )
+
+
+def _owned(request: ConsumerGroupHeartbeatRequest) -> AbstractSet[Partition] | None:
+    if request.topic_partitions is None:
+        return None
+    return {(topic.topic_id, index) for topic in request.topic_partitions for index in topic.partitions}
+
+
+def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat, answer: Answer, now: Now) -> None:
+    request, member_id = beat.request, beat.request.member_id
+    member = _update(group, before, beat, now)
+    group.restart_session(member, now)
+    if member.holding.epoch == STATIC_LEAVE_EPOCH:  # the same process has come back
+        member = replace(member, holding=member.holding._replace(epoch=JOIN_EPOCH))
+        group.store_holding(member, now)
+    group.assign_if_due(now)
+    owned = _owned(request)
+    if not group.is_settled(member) or member_id in group.unsent:
+        member = group.reconcile(member, owned, request.member_epoch, now)
+    has_subscription = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
+    is_full = has_subscription and owned is not None and request.rebalance_timeout_ms != UNCHANGED
+    has_assignment = is_full or member_id in group.unsent
+    response = _response(group, member, has_assignment=has_assignment)
+    is_unchanged = member is before and request.member_epoch == member.holding.epoch
+    if is_unchanged and (not has_assignment or owned == member.holding.assigned.keys()):
+        group.unsent.discard(member_id)
+        answer(response)
+        return
+    if member is before:
+        group.store_holding(member, now)
+
+    def on_outcome(code: ErrorCode) -> None:
+        if not code and group.members.get(member_id) is member:
+            group.unsent.discard(member_id)
+        answer(_not_stored(code) if code else response)
+
+    group.context.journal.when_committed(on_outcome)
+
+
+def _update(group: ConsumerGroup, old: Member | None, beat: Heartbeat, now: Now) -> Member:
+    """Take over what the heartbeat says about its member."""
+    request, matches = beat.request, beat.matches
+    before = Interest() if old is None else old.interest
+    interest = _interest(Interest() if request.member_epoch == JOIN_EPOCH else before, beat)
+    timeout_ms = request.rebalance_timeout_ms
+    if old is None or request.member_epoch == JOIN_EPOCH:
+        instance_id, rack_id = request.instance_id, request.rack_id
+    else:
+        instance_id, rack_id = old.instance_id, request.rack_id or old.rack_id
+        timeout_ms = old.rebalance_timeout_ms if timeout_ms == UNCHANGED else timeout_ms
+    new = Member(
+        member_id=request.member_id,
+        instance_id=instance_id,
+        client_id=beat.client_id,
+        client_host=beat.client_host,
+        session_timeout_ms=0,
+        rebalance_timeout_ms=timeout_ms,
+        rack_id=rack_id,
+        interest=before if interest == before else interest,
+    )
+    if old is not None:
+        new.holding = old.holding
+    member = group.put(new, now)
+    if matches is not None and matches.pattern == interest.pattern:
+        group.matched_at[member.member_id] = matches.version
+        if before.pattern == interest.pattern and interest != before and interest.matches != before.matches:
+            group.store_matches(member, before.matches, matches.version, now)
+        elif before.pattern != interest.pattern and group.members.patterns[interest.pattern] == 1:
+            group.store_matches(member, NO_NAMES, matches.version, now)
+    return member
+
+
+def _interest(before: Interest, beat: Heartbeat) -> Interest:
+    request, matches = beat.request, beat.matches
+    names, pattern = request.subscribed_topic_names, request.subscribed_topic_regex
+    pattern = before.pattern if pattern is None else pattern
+    if matches is not None and matches.pattern == pattern:
+        matching = matches.topics
+    else:
+        matching = before.matches if pattern == before.pattern else NO_NAMES
+    assignor = request.server_assignor or before.assignor
+    return Interest(before.names if names is None else frozenset(names), pattern, matching, assignor)
+
+
+def _response(group: ConsumerGroup, member: Member, *, has_assignment: bool) -> ConsumerGroupHeartbeatResponse:
+    default_ms = group.context.settings.consumer_heartbeat_interval_ms
+    interval_ms = group.context.number(group.group_id, CONSUMER_HEARTBEAT_INTERVAL, default_ms)
+    interval_ms = min(interval_ms, member.session_timeout_ms // 2)
+    assignment = None
+    if has_assignment:
+        assignment = Assignment([TopicPartitions(*one) for one in by_topic(member.holding.assigned).items()])
+    return ConsumerGroupHeartbeatResponse(
+        member_id=member.member_id,
+        member_epoch=member.holding.epoch,
+        heartbeat_interval_ms=interval_ms if group.is_settled(member) else min(interval_ms, WAITING_INTERVAL_MS),
+        assignment=assignment,
+    )
+
+
+def _not_stored(code: ErrorCode) -> ConsumerGroupHeartbeatResponse:
+    return ConsumerGroupHeartbeatResponse(error_code=code, error_message="the coordinator could not store the change")

@@ -1,0 +1,96 @@
+"""Builds a group of KIP-848 from the last value of each of its keys.
+
+Pure. A new coordinator may have only the first part of a long write, which no member was answered about. So any mix of
+records makes a valid group: a member counts if it has its own record; a partition that two members hold stays with the
+one that has held it longer (G1); and the first heartbeat checks the target assignment (G3).
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from broker.coordination.effects import Now
+from broker.groups.assigning.subscriptions import Partition
+from broker.groups.consumer import records
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.holding import Grants, Holding, Progress
+from broker.groups.consumer.members import Member
+from broker.groups.context import GroupContext
+from broker.groups.kind import Kind, KindRecord, kind_record
+
+
+def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now: Now) -> ConsumerGroup:
+    """The group; the records that do not count are deleted, and the holdings that were corrected are stored."""
+    values: dict[type, dict[str, Any]] = defaultdict(dict)
+    for key, value in loaded:
+        values[type(key)][_name_of(key)] = value
+    group = ConsumerGroup(group_id, context, wall_ms=now.wall_ms)
+    members = _members(values)
+    holders = _first_holders(members)
+    for member in members:
+        holding = _only_own(member, holders)
+        group.members.put(member.member_id, kept := replace(member, holding=holding))
+        if holding != member.holding:
+            context.journal.write([records.holding_record(group_id, kept)])
+        if (target := values[records.ConsumerGroupTargetAssignmentMemberKey].get(member.member_id)) is not None:
+            group.targets[member.member_id] = records.read_target(target)
+    epochs = [group.generation_id, *(member.holding.epoch for member in members)]
+    for value in values[records.ConsumerGroupTargetAssignmentMetadataKey].values():
+        epochs.append(value.assignment_epoch)
+        group.state_since_ms = value.assignment_timestamp
+    group.assignment_epoch = max(epochs)
+    group.generation_id = max(*epochs, *(one.epoch for one in values[records.ConsumerGroupMetadataKey].values()), 0)
+    group.update_state(now)
+    if left_over := [kind_record(key, None) for key, _ in loaded if not _counts(key, group)]:
+        context.journal.write(left_over)
+    return group
+
+
+def _name_of(key: Any) -> str:
+    """The member id or the pattern of a key; empty for a key of the whole group."""
+    return getattr(key, "member_id", None) or getattr(key, "regular_expression", "")
+
+
+def _members(values: dict[type, dict[str, Any]]) -> list[Member]:
+    patterns = {
+        pattern: frozenset(value.topics) for pattern, value in values[records.ConsumerGroupRegularExpressionKey].items()
+    }
+    members: dict[tuple[bool, str], Member] = {}
+    for member_id, value in sorted(values[records.ConsumerGroupMemberMetadataKey].items()):
+        member = records.read_member(member_id, value, patterns.get(value.subscribed_topic_regex, ()))
+        if (holding := values[records.ConsumerGroupCurrentMemberAssignmentKey].get(member_id)) is not None:
+            member.holding = records.read_holding(holding)
+        members.setdefault((member.instance_id is None, member.instance_id or member_id), member)
+    return list(members.values())
+
+
+def _first_holders(members: list[Member]) -> dict[Partition, str]:
+    first: dict[Partition, tuple[int, str]] = {}
+    for member in members:
+        for grants in (member.holding.assigned, member.holding.revoking):
+            for partition, since in grants.items():
+                claim = (since, member.member_id)
+                first[partition] = min(claim, first.get(partition, claim))
+    return {partition: member_id for partition, (_, member_id) in first.items()}
+
+
+def _only_own(member: Member, holders: dict[Partition, str]) -> Holding:
+    def own(grants: Grants) -> Grants:
+        return {one: since for one, since in grants.items() if holders[one] == member.member_id}
+
+    holding = member.holding
+    if all(holders[one] == member.member_id for one in holding.partitions()):
+        return holding
+    assigned, revoking = own(holding.assigned), own(holding.revoking)
+    progress = Progress.REVOKING if revoking else Progress.WAITING
+    return holding._replace(progress=progress, assigned=assigned, revoking=revoking)
+
+
+def _counts(key: Any, group: ConsumerGroup) -> bool:
+    if isinstance(key, records.ConsumerGroupRegularExpressionKey):
+        return key.regular_expression in group.members.patterns
+    return not hasattr(key, "member_id") or group.members.get(key.member_id) is not None
+
+
+CONSUMER_KIND: Final = Kind(records.VALUES, load)

@@ -1,0 +1,130 @@
+"""The members of a group of KIP-848.
+
+Pure. `Members` keeps indexes and counts, so that a heartbeat costs the same in a group of any size. Invariants: a
+partition has at most one holder (G1); an instance id belongs to one member.
+"""
+
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeVar
+
+from broker.groups.assigning.subscriptions import Names, Partition, Subscriptions
+from broker.groups.classic.member import Protocol
+from broker.groups.consumer.holding import Holding, Progress
+from broker.groups.group import GroupMember
+
+NO_NAMES: Final[Names] = frozenset()
+Counted = TypeVar("Counted", bound=Hashable)
+
+
+class Interest(NamedTuple):
+    """What the assignment of a member depends on."""
+
+    names: Names = NO_NAMES
+    pattern: str = ""
+    matches: Names = NO_NAMES
+    """The topics that match the pattern, and that the member may describe."""
+    assignor: str | None = None
+
+    @property
+    def topics(self) -> Names:
+        return self.names | self.matches if self.names and self.matches else self.names or self.matches
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Member(GroupMember):
+    """A change makes a new object, so that the old one can come back if the log refuses the change."""
+
+    rack_id: str | None = None
+    interest: Interest = Interest()  # noqa: RUF009 - immutable
+    protocols: tuple[Protocol, ...] = ()
+    """Only of a member that uses the classic protocol."""
+    holding: Holding = Holding()  # noqa: RUF009 - immutable
+
+    @property
+    def is_classic(self) -> bool:
+        return bool(self.protocols)
+
+
+class Members:
+    """The members of one group by id, in the order in which they joined."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, Member] = {}
+        self._by_instance: dict[str, str] = {}
+        self.topics: dict[str, Names] = {}
+        """By member id."""
+        self.subscriptions = Subscriptions()
+        self.holders: dict[Partition, str] = {}
+        self.patterns: Counter[str] = Counter()
+        self.assignors: Counter[str] = Counter()
+        self.protocols: Counter[str] = Counter()
+        self.settled: Counter[int] = Counter()
+        """By epoch, the members that have all of their target."""
+        self.classic_count = 0
+        self.classic_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._by_id)
+
+    def __iter__(self) -> Iterator[Member]:
+        return iter(self._by_id.values())
+
+    def get(self, member_id: str) -> Member | None:
+        return self._by_id.get(member_id)
+
+    def of_instance(self, instance_id: str) -> Member | None:
+        member_id = self._by_instance.get(instance_id)
+        return None if member_id is None else self._by_id[member_id]
+
+    def put(self, member_id: str, new: Member | None) -> None:
+        """Add or replace a member; None removes it."""
+        old = self._by_id.get(member_id)
+        if old is None or new is None or old.interest is not new.interest:
+            self._subscribe(member_id, new)
+        if old is not None:
+            self._count(old, -1)
+            for partition in old.holding.partitions():
+                del self.holders[partition]
+            if old.instance_id is not None:
+                del self._by_instance[old.instance_id]
+        if new is None:
+            del self._by_id[member_id]
+            return
+        self._by_id[member_id] = new
+        self._count(new, 1)
+        for partition in new.holding.partitions():
+            assert partition not in self.holders, f"G1: {member_id} gets {partition} of {self.holders[partition]}"
+            self.holders[partition] = member_id
+        if new.instance_id is not None:
+            assert new.instance_id not in self._by_instance, new.instance_id
+            self._by_instance[new.instance_id] = member_id
+
+    def _subscribe(self, member_id: str, new: Member | None) -> None:
+        before = self.topics.pop(member_id, None)
+        if new is not None:
+            shared = self.topics[member_id] = self.subscriptions.add(new.interest.topics)
+            if not new.interest.matches:
+                new.interest = new.interest._replace(names=shared)
+        if before is not None:
+            self.subscriptions.remove(before)
+
+    def _count(self, member: Member, by: int) -> None:
+        if member.interest.pattern:
+            _add(self.patterns, member.interest.pattern, by)
+        if member.interest.assignor is not None:
+            _add(self.assignors, member.interest.assignor, by)
+        if member.holding.progress is Progress.SETTLED:
+            _add(self.settled, member.holding.epoch, by)
+        if member.is_classic:
+            self.classic_count += by
+            self.classic_bytes += by * sum(len(one.metadata) for one in member.protocols)
+            for name in {one.name for one in member.protocols}:
+                _add(self.protocols, name, by)
+
+
+def _add(counts: Counter[Counted], key: Counted, by: int) -> None:
+    counts[key] += by
+    if not counts[key]:
+        del counts[key]

@@ -1,0 +1,103 @@
+"""Takes the requests of members to their groups of KIP-848, which it creates and converts.
+
+Pure; a part of `GroupCoordinator`. The first member of the new protocol converts a classic group, and a group becomes
+classic again when only classic members are left. An empty group takes the kind of its next member.
+"""
+
+from collections.abc import Iterable
+from functools import partial
+
+from broker.coordination.effects import Call, Now
+from broker.groups.classic.group import ClassicGroup
+from broker.groups.classic.member import Joining
+from broker.groups.consumer import classic_members, heartbeats
+from broker.groups.consumer.conversion import can_be_classic, from_classic, to_classic
+from broker.groups.consumer.group import ConsumerGroup
+from broker.groups.consumer.heartbeats import Heartbeat
+from broker.groups.context import GroupContext
+from broker.groups.group import Group, GroupState
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.consumer_group_heartbeat import JOIN_EPOCH, ConsumerGroupHeartbeatRequest
+from wire.messages.join_group import JoinGroupResponse
+from wire.messages.sync_group import SyncGroupRequest
+
+
+class ConsumerRequests:
+    def __init__(self, context: GroupContext) -> None:
+        self._context = context
+
+    def heartbeat(self, call: Call, beat: Heartbeat, now: Now) -> None:
+        """Answer with a ConsumerGroupHeartbeatResponse, once the log has committed what it reveals."""
+        request, answer = beat.request, partial(self._context.effects.answer, call)
+        try:
+            heartbeats.check_request(request, self._context.settings)
+            group = self._find(request, now)
+            if request.member_epoch > JOIN_EPOCH:
+                heartbeats.stay(group, beat, answer, now)
+            elif request.member_epoch == JOIN_EPOCH:
+                heartbeats.join(group, beat, answer, now)
+            else:
+                heartbeats.leave(group, request, answer, now)
+                self.convert_if_classic(group, now)
+        except RefusedError as refused:
+            answer(heartbeats.refusal_of(refused))
+
+    def _find(self, request: ConsumerGroupHeartbeatRequest, now: Now) -> ConsumerGroup:
+        """The group of the request; a member that joins creates or converts it."""
+        group = self._context.groups.get(request.group_id)
+        if group is not None and not isinstance(group, ConsumerGroup | ClassicGroup):
+            raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"this is a {group.type} group: use another group.id")
+        if group is not None and group.state is GroupState.DEAD:
+            raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "the group is being deleted: try again")
+        if group is not None and request.member_epoch == JOIN_EPOCH:
+            self._check_capacity(group, request)
+        if isinstance(group, ConsumerGroup):
+            return group
+        if request.member_epoch != JOIN_EPOCH:
+            raise heartbeats.unknown_member()  # Kafka's GROUP_ID_NOT_FOUND ends a client that was only paused
+        if group is not None:
+            return from_classic(group, self._context, now)
+        group = ConsumerGroup(request.group_id, self._context, wall_ms=now.wall_ms)
+        self._context.install(group)
+        return group
+
+    def _check_capacity(self, group: ConsumerGroup | ClassicGroup, request: ConsumerGroupHeartbeatRequest) -> None:
+        members, limit = group.members, self._context.settings.members_max
+        is_known = members.get(request.member_id) or members.of_instance(request.instance_id or "")
+        if not is_known and len(members) >= limit:
+            raise RefusedError(ErrorCode.GROUP_MAX_SIZE_REACHED, f"the group has {limit} members (group.max.size)")
+
+    def pattern_of(self, group_id: str, member_id: str) -> str:
+        """The pattern to which a member is subscribed; empty if it has none or is unknown."""
+        group = self._context.groups.get(group_id)
+        member = group.members.get(member_id) if isinstance(group, ConsumerGroup) else None
+        return "" if member is None else member.interest.pattern
+
+    # ---- classic members
+
+    def join(self, call: Call, group: ConsumerGroup, joining: Joining, now: Now) -> None:
+        answer, member_id = partial(self._context.effects.answer, call), joining.request.member_id
+        if group.members:
+            classic_members.join(group, joining, answer, now)
+            return
+        if member_id:
+            answer(JoinGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID, member_id=member_id))
+            return
+        classic = to_classic(group, now)
+        self._context.journal.when_appended(
+            lambda code: answer(JoinGroupResponse(error_code=code)) if code else classic.join(call, joining, now)
+        )
+
+    def sync(self, call: Call, group: ConsumerGroup, request: SyncGroupRequest, now: Now) -> None:
+        classic_members.sync(group, request, partial(self._context.effects.answer, call), now)
+        self.convert_if_classic(group, now)
+
+    def leave(self, group: ConsumerGroup, members: Iterable[tuple[str, str | None]], now: Now) -> list[ErrorCode]:
+        codes = [classic_members.leave(group, member_id, instance_id, now) for member_id, instance_id in members]
+        self.convert_if_classic(group, now)
+        return codes
+
+    def convert_if_classic(self, group: Group, now: Now) -> None:
+        """Members with different epochs first catch up: in a classic group all but one epoch would be fenced."""
+        if isinstance(group, ConsumerGroup) and group.members and can_be_classic(group):
+            to_classic(group, now)

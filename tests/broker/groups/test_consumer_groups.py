@@ -1,0 +1,279 @@
+"""Groups of KIP-848: each partition gets an owner (G3) and never a second one (G1), and commits follow it (G2)."""
+
+import pytest
+from msgspec import structs
+
+from broker.groups.consumer.heartbeats import Matches
+from broker.groups.group import GroupState
+from tests.broker.groups.consumer_conversation import Consumer, conversation, fail_over, settle
+from tests.broker.groups.conversation import image_with
+from wire.errors import ErrorCode
+
+ALL = "t0 t1 t2 t3"
+STALE = ErrorCode.STALE_MEMBER_EPOCH
+
+
+@pytest.fixture
+def group():
+    return conversation()
+
+
+@pytest.fixture
+def a(group):
+    member = Consumer(group, "a")
+    assert ALL == member.step()
+    return member
+
+
+@pytest.fixture
+def b(group, a):
+    """It waits for half of the partitions, which `a` has been asked to give up."""
+    member = Consumer(group, "b")
+    assert ("", "t0 t1") == (member.step(), a.step())
+    return member
+
+
+def test_a_partition_moves_when_its_owner_has_let_go(group, a, b):
+    epoch = a.epoch
+    assert ("t0 t1", "t0 t1", epoch) == (a.step(), a.step("t0 t1 t3"), a.epoch)
+    assert ("", 500, GroupState.RECONCILING) == (b.step(), b.answer.heartbeat_interval_ms, group.current.state)
+    a.step("t0 t1")
+    assert ("t2 t3", 5_000, GroupState.STABLE) == (b.step(), b.answer.heartbeat_interval_ms, group.current.state)
+    assert epoch < a.epoch == b.epoch
+
+
+def test_a_settled_member_costs_no_write_and_gets_its_assignment_only_if_it_asks(group, a):
+    written = len(group.log)
+    a.step()
+    assert None is a.answer.assignment
+    a.step(ALL, **a.fields)
+    assert (True, written) == (a.answer.assignment is not None, len(group.log))
+
+
+def test_a_member_that_leaves_frees_its_partitions_at_once(group, a, b):
+    a.step(member_epoch=-1)
+    assert (-1, ALL) == (a.epoch, b.step())
+    b.step(member_epoch=-1)
+    assert GroupState.EMPTY is group.current.state
+    assert ErrorCode.NONE == group.code(group.delete_group())
+    assert ({}, {None}) == (group.core.groups, {*dict(group.log).values()})
+
+
+@pytest.mark.parametrize(("sends_heartbeats", "removed_ms"), [(False, 45_000), (True, 30_000)])
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_member_that_does_not_let_go_is_removed(group, a, b, sends_heartbeats, removed_ms, fails_over):
+    if not sends_heartbeats:
+        settle(a, b)
+    if fails_over:
+        group = fail_over(group, a, b)
+    for _ in range(removed_ms // 1_000 - 1):
+        group.wait(990 if sends_heartbeats else 995)
+        assert ALL != b.step()
+        assert ErrorCode.NONE == (a.beat() if sends_heartbeats else a.commit("t0"))
+    group.wait(1_000)
+    assert (ALL, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.UNKNOWN_MEMBER_ID) == (b.step(), a.beat(), a.commit("t0"))
+
+
+def test_only_the_epoch_before_a_lost_answer_is_accepted(group, a, b):
+    fenced, old = ErrorCode.FENCED_MEMBER_EPOCH, a.epoch
+    a.send("t0 t1")
+    assert [fenced] * 3 == [a.beat(), a.beat(ALL), a.beat("t0", member_epoch=old + 5)]
+    Consumer(group, "c", "u").step()
+    a.send("t0 t1")  # this answer, with yet another epoch, is lost too
+    assert ("t0 t1", old + 2) == (a.step("t0 t1"), a.epoch)
+    a.step()
+    assert fenced == a.beat("t0", member_epoch=old), "a late copy, since the member has shown its new epoch"
+    assert "t0 t1" == a.step(member_epoch=0)
+
+
+def test_a_commit_counts_for_what_the_member_has_held_since_its_epoch(group, a, b):
+    old = a.epoch
+    assert (ErrorCode.NONE, STALE) == (a.commit("t3"), b.commit("t3"))
+    a.step("t0 t1")
+    assert [STALE, STALE] == [a.commit("t3", old), a.commit("t3")]
+    b.step()
+    assert [ErrorCode.NONE, STALE, STALE] == [a.commit("t0", old), a.commit("t3"), a.commit("t0", a.epoch + 1)]
+    assert [ErrorCode.NONE, STALE] == [a.commit("u0"), a.commit("u0", old)], "the group does not assign this topic"
+    b.step(member_epoch=-1)
+    assert ALL == a.step()
+    group = fail_over(group, a)
+    assert [ErrorCode.NONE, STALE, ErrorCode.NONE] == [a.commit("t0", old), a.commit("t3", old), a.commit("t3")]
+    assert ErrorCode.UNKNOWN_MEMBER_ID == group.code(group.commit(1))
+    errors = [group.current.fetch_error(*one) for one in (("a", a.epoch), (None, -1), ("a", old), ("b", a.epoch))]
+    assert [ErrorCode.NONE, ErrorCode.NONE, STALE, ErrorCode.UNKNOWN_MEMBER_ID] == errors
+
+
+def test_a_static_member_hands_its_partitions_to_its_next_process(group, a):
+    first, second = (Consumer(group, name, instance_id="i") for name in ("first", "second"))
+    assert ["t0 t1", "t2 t3"] == settle(a, first)
+    assert ErrorCode.UNRELEASED_INSTANCE_ID == second.beat()
+    epoch = first.epoch
+    first.step(member_epoch=-2)
+    group = fail_over(group, a, first, second)
+    assert ("t0 t1", "t2 t3", epoch, epoch) == (a.step(), second.step(), a.epoch, second.epoch)
+    assert ErrorCode.FENCED_INSTANCE_ID == first.beat(member_epoch=epoch)
+    second.step(member_epoch=-2)
+    assert "t2 t3" == second.step(member_epoch=0)
+    assert ErrorCode.NONE == group.leave("", "i"), "as an administrator removes it"
+    assert ALL == a.step()
+
+
+def test_a_static_member_that_is_away_holds_up_no_other(group):
+    away = Consumer(group, "away", instance_id="i")
+    away.step()
+    away.step(member_epoch=-2)
+    assert "t2 t3" == Consumer(group, "b").step()
+
+
+def test_the_assignment_follows_subscriptions_and_topics(group, a):
+    assert ("", "u0 u1") == (a.step(subscribed_topic_names=["u", "v"]), a.step(""))
+    group.image = image_with(2, u=3, v=1)
+    assert "u0 u1 u2 v0" == a.step()
+    group.image = image_with(3, U=1, v=1)  # `u` is created again
+    group = fail_over(group, a)
+    assert ("v0", "U0 v0") == (a.step(), a.step("v0"))
+
+
+def test_the_assignor_of_most_members_counts(group):
+    members = [Consumer(group, name, "tu", server_assignor="range") for name in "abc"]
+    assert ["t0 t1 u0", "t2 u1", "t3"] == settle(*members)
+    for member in members[:2]:
+        member.step(server_assignor="uniform")
+    assert [2, 2, 2] == [len(one.split()) for one in settle(*members)]
+
+
+def test_a_new_match_of_a_pattern_is_divided_at_once_among_those_who_may_see_it(group):
+    a, b = members = [Consumer(group, name, "", subscribed_topic_regex=".") for name in "ab"]
+    a.matches = b.matches = Matches(".", frozenset("t"), 1)
+    assert ["t0 t1", "t2 t3"] == settle(a, b)
+    a.matches, b.matches = Matches(".", frozenset("tu"), 2), Matches(".", frozenset("t"), 2)
+    assert "t0 t1 u0" == a.step()
+    settled = settle(a, b)
+    assert ("u0 u1" in settled[0], "u" in settled[1]) == (True, False)
+    epoch = a.epoch
+    assert (settled, epoch) == (settle(a, b), a.epoch), "members with other rights do not correct each other forever"
+    group = fail_over(group, *members)
+    assert "." == group.core.consumers.pattern_of("g", "b")
+    for member in members:
+        member.step(subscribed_topic_regex="")
+    assert not [value for key, value in dict(group.log).items() if key.startswith(b"\0\x10") and value]
+
+
+def test_settings_of_the_group_time_its_members(group, a):
+    own = {"consumer.session.timeout.ms": "600", "consumer.assignment.interval.ms": "200"}
+    group.image = structs.replace(group.image, group_configs={"g": own})
+    b, c = Consumer(group, "b", "u"), Consumer(group, "c", "t")
+    assert ("u0 u1", 300) == (b.step(), b.answer.heartbeat_interval_ms)
+    c.step()
+    assert (ALL, GroupState.ASSIGNING) == (a.step(), group.current.state)
+    group.wait(200)
+    assert "t0 t1" == a.step()
+    group.wait(600)
+    assert GroupState.EMPTY is group.current.state
+
+
+def test_an_answer_waits_for_the_commit_of_what_it_reveals(group, a, b):
+    group.is_prompt = False
+    calls = [a.send("t0 t1"), b.send()]
+    assert not group.answers.keys() & calls
+    successor = group.successor()
+    group.commit_log()
+    assert 1 == len(group.answers[calls[1]].assignment.topic_partitions)
+    b.group, successor.is_prompt = successor, True
+    assert "" == b.step(), "the next coordinator does not know that `a` has let go"
+
+
+def test_a_write_that_is_refused_changes_nothing(group, a, b):
+    def facts():
+        current = group.current
+        return current.state, current.generation_id, list(current.members), dict(current.members.holders)
+
+    before, group.is_full = facts(), True
+    refused = [
+        a.beat("t0 t1"),
+        a.beat(member_epoch=-1),
+        Consumer(group, "c").beat(),
+        b.beat(group_id="h", member_epoch=0),
+    ]
+    assert [ErrorCode.COORDINATOR_NOT_AVAILABLE] * 4 == refused
+    assert ({*before[2]}, before[:2], before[3], ["g"]) == (
+        {*facts()[2]},
+        facts()[:2],
+        facts()[3],
+        [*group.core.groups],
+    )
+    assert ErrorCode.NONE == b.beat(), "members go on with what they have"
+    group.wait(60_000)
+    group.is_full = False
+    group.wait(45_000)
+    assert GroupState.EMPTY is group.current.state, "a removal that was refused is tried again"
+
+
+def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b):
+    """As when a new coordinator has only the first batches of a write."""
+    first, second = (Consumer(group, name, "tu", instance_id="i") for name in ("first", "second"))
+    settle(a, b, first)
+    first.step(member_epoch=-2)
+    b.step(member_epoch=-1)
+    settle(a, second)
+    whole = group.log
+    for end in range(len(whole) + 1):
+        group.log = whole[:end]
+        successor = group.successor()
+        survivor = Consumer(successor, "z", "tu")
+        for _ in range(2):
+            survivor.step()
+            successor.wait(30_000)
+        assert ["t0 t1 t2 t3 u0 u1"] == settle(survivor)
+        survivor.step(member_epoch=-1)
+        successor.delete_group()
+        assert {None} == {*dict(successor.log).values()}
+
+
+def test_of_two_holders_in_the_log_the_earlier_one_keeps_the_partition(group, a, b):
+    held = [record for record in group.log if record.key == b"\0\x08\0\1g\0\1a"][-1]
+    settle(a, b)
+    group.log.append(held)
+    group = fail_over(group, a, b)
+    assert ("", 4) == (b.step(), len(group.current.assignment_of("a")))
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        *(({name: ""}, ErrorCode.INVALID_REQUEST) for name in ("group_id", "member_id", "instance_id", "rack_id")),
+        ({"member_id": "\ufffd" * 11_000}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": -2}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": -3}, ErrorCode.INVALID_REQUEST),
+        ({"rebalance_timeout_ms": -1}, ErrorCode.INVALID_REQUEST),
+        ({"topic_partitions": None}, ErrorCode.INVALID_REQUEST),
+        ({"subscribed_topic_names": None}, ErrorCode.INVALID_REQUEST),
+        ({"subscribed_topic_names": ["x" * 30_000] * 40}, ErrorCode.INVALID_REQUEST),
+        ({"server_assignor": "sticky"}, ErrorCode.UNSUPPORTED_ASSIGNOR),
+        ({"member_epoch": 3}, ErrorCode.UNKNOWN_MEMBER_ID),
+    ],
+)
+def test_a_refused_heartbeat_leaves_nothing(group, fields, code):
+    assert (code, {}, []) == (Consumer(group, "a").beat(**fields), group.core.groups, group.log)
+
+
+def test_a_group_has_limits():
+    group = conversation(members_max=2, group_metadata_bytes_max=1)
+    a, b, full = Consumer(group, "a", "tu"), Consumer(group, "b", "tu"), ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert [ErrorCode.NONE, full, ErrorCode.NONE] == [a.beat(), Consumer(group, "c", "u").beat(), b.beat()]
+    assert [full, ErrorCode.NONE] == [Consumer(group, "c", "tu").beat(), a.beat(member_epoch=0)]
+
+
+def test_offsets_expire_from_the_time_at_which_the_last_member_left(group, a):
+    week_ms = group.settings.offsets_retention_ms
+    a.commit("t0")
+    group.wait(10_000)
+    a.step(member_epoch=-1)
+    group.wait(week_ms - 1_000)
+    group = fail_over(group)
+    for kept in (1, None):
+        group.core.offsets.expire(["g"], group.now)
+        group.carry_out()
+        assert kept == group.offset()
+        group.wait(1_000)
+    assert {} == group.core.groups
