@@ -4,14 +4,21 @@ Only committed records are copied, so a batch has no producer, and the log no fo
 missing between batches. No limit of the topic on size or time applies: the source has accepted the records.
 """
 
-from typing import Final
+from __future__ import annotations
 
-from broker.producer import Producer
+from typing import TYPE_CHECKING, Final
+
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batches, stamp
 from wire.records import invalid
 
+if TYPE_CHECKING:
+    from broker.node import Node
+    from broker.replication.replica import Replica
+
+WAIT_MS: Final = 10_000
+"""For the replicas of an append."""
 BATCHES_MAX: Final = 5_000
 BYTES_MAX: Final = 16 << 20
 """Of one append, unless it is a single batch."""
@@ -54,8 +61,22 @@ def _invalid_reason(batch: RecordBatch, offset: int, *, first_offset: int) -> st
     return None
 
 
-def end_marker(producer: Producer, *, end_offset: int, now_ms: int) -> bytearray:
-    """A batch that makes a log end at `end_offset`, and that readers skip; kafka-go fails on an empty batch."""
-    marker = build_marker(Marker(*producer, commits=True, coordinator_epoch=0), timestamp_ms=now_ms)
+async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: int) -> int:
+    """Return the log's end once the batches are committed; raises as `check_copied` and `Replica.append_copied`."""
+    buffer = bytearray(batches)
+    checked = check_copied(buffer, expected_offset=expected_offset)
+    return await replica.append_copied(buffer, checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
+
+
+async def end_log_at(node: Node, replica: Replica, end_offset: int, *, expected_offset: int) -> int:
+    """As `append_batches`, with a marker before `end_offset` unless the log ends there.
+
+    Readers skip a marker, whereas kafka-go fails on an empty batch.
+    """
+    if end_offset == expected_offset:
+        return await append_batches(replica, b"", expected_offset=expected_offset)
+    producer = await node.producer_ids.allocate()
+    marker = build_marker(Marker(*producer, commits=True, coordinator_epoch=0), timestamp_ms=node.clock.wall_ms())
     stamp(marker, 0, base_offset=end_offset - 1, leader_epoch=0)
-    return marker
+    batches = [RecordBatch(marker, 0)]
+    return await replica.append_copied(marker, batches, expected_offset=expected_offset, timeout_ms=WAIT_MS)

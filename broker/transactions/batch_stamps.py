@@ -1,9 +1,10 @@
 """Makes finished record batches a part of a transaction, or plain again, without encoding their records again.
 
-Both functions compute new CRCs: the caller has built the batches, or has checked the old ones (S18).
+All functions compute new CRCs: the caller has built the batches, or has checked the old ones (S18).
 """
 
 import struct
+from collections.abc import Sequence
 from typing import Final
 
 from crc32c import crc32c
@@ -39,9 +40,24 @@ def without_transaction(batch: RecordBatch) -> bytearray:
     return _stamp(batch, batch.attributes & ~TRANSACTIONAL_BIT, _NO_PRODUCER, NO_SEQUENCE)
 
 
+def without_producers(batches: Sequence[RecordBatch]) -> bytearray:
+    """Join the batches, each as `without_transaction` returns it."""
+    joined, position = bytearray().join(batch.buffer for batch in batches), 0
+    for batch in batches:
+        if batch.producer_id != NO_PRODUCER_ID:
+            view = memoryview(joined)[position : position + batch.size_bytes]
+            _stamp_in_place(view, batch.attributes & ~TRANSACTIONAL_BIT, _NO_PRODUCER, NO_SEQUENCE)
+        position += batch.size_bytes
+    return joined
+
+
 def _stamp(batch: RecordBatch, attributes: int, producer: Producer, sequence: int) -> bytearray:
     copy = bytearray(batch.buffer)
-    struct.pack_into(">h", copy, ATTRIBUTES_AT, attributes)
-    _PRODUCER.pack_into(copy, _PRODUCER_AT, *producer, sequence)
-    struct.pack_into(">I", copy, CRC_AT, crc32c(memoryview(copy)[ATTRIBUTES_AT:]))
+    _stamp_in_place(memoryview(copy), attributes, producer, sequence)
     return copy
+
+
+def _stamp_in_place(batch: memoryview, attributes: int, producer: Producer, sequence: int) -> None:
+    struct.pack_into(">h", batch, ATTRIBUTES_AT, attributes)
+    _PRODUCER.pack_into(batch, _PRODUCER_AT, *producer, sequence)
+    struct.pack_into(">I", batch, CRC_AT, crc32c(batch[ATTRIBUTES_AT:]))

@@ -7,6 +7,7 @@ changes nothing for a restore; the file `unfinished` lets the next one go on. No
 import asyncio
 import contextlib
 import re
+import secrets
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -22,15 +23,19 @@ from archive.checkpoints import (
     read_checkpoint,
 )
 from archive.folder_store import FolderStore
+from archive.names import Writer
+from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.copying import partition_backup
 from cli.copying.cluster_state import keep_topics, read_cluster_state, select_topics
-from cli.copying.partition_backup import PartitionBackup
+from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
+from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.workers import Progress, run_requests
 from cli.terminal.failure import ExitCode, Failure
+from wire.identifiers import uuid_to_text
 
+WRITER: Final = Writer(UUID(int=0), secrets.randbits)
 UNFINISHED: Final = "unfinished"
 CHECKPOINTS_SEARCHED: Final = 10
 """How far back a backup looks for a topic's last copy; backups of different topics may alternate."""
@@ -53,15 +58,18 @@ async def back_up(client: HttpClient, store: Store, pattern: re.Pattern[str] | N
     run = _Run(store, state, earlier)
     await run.copy_records(client)
     checkpoint = run.checkpoint()
-    if any(isinstance(one.failure, RequestFailure) and one.failure.status == 404 for one in run.partitions):
+    if any(failure.exit_code is ExitCode.NOT_FOUND for failure in run.failures.values()):
         existing = {topic.topic_id for topic in read_cluster_state(client, is_whole=pattern is None).topics}
         checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id in existing or not topic.stale_partitions)
     if not await create_checkpoint(store, checkpoint):
         raise Failure(f"another backup has just written checkpoint {state.number} in {store.url}", ExitCode.CONFLICT)
     with contextlib.suppress(StoreError):  # its number is used up, so the next backup ignores it
         await store.delete([UNFINISHED])
-    failed = [one for topic in checkpoint.topics for one in run.by_topic[topic.topic_id]]
-    failures = [f"{one.name}: {one.failure.message}" for one in failed if one.failure is not None]
+    failures = [
+        f"{topic.name}-{index}: {run.failures[topic.topic_id, index].message}"
+        for topic in checkpoint.topics
+        for index in topic.stale_partitions
+    ]
     return BackupResult(checkpoint, run.progress.size_bytes, failures)
 
 
@@ -127,21 +135,23 @@ class _Run:
     def __init__(self, store: Store, state: Checkpoint, earlier: dict[UUID, TopicCopy]) -> None:
         self._store = store
         self._state = state
-        self.by_topic: dict[UUID, list[PartitionBackup]] = {}
+        self._partitions: dict[tuple[UUID, int], PartitionBackup] = {}
         for topic in state.topics:
             copies = dict(enumerate(earlier[topic.topic_id].partitions)) if topic.topic_id in earlier else {}
-            self.by_topic[topic.topic_id] = [
-                PartitionBackup(store, topic, index, copies.get(index)) for index in range(len(topic.partitions))
-            ]
-        self.partitions = [one for partitions in self.by_topic.values() for one in partitions]
-        self.progress = Progress("Copied", self.partitions)
-        self._is_patient = True
+            for index in range(len(topic.partitions)):
+                files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
+                self._partitions[topic.topic_id, index] = PartitionBackup(files, WRITER, copies.get(index), name=name)
+        self.failures: dict[tuple[UUID, int], Failure] = {}
+        """Why a partition's copy is not up to date."""
+        self.progress = Progress("Copied", len(self._partitions))
+        self._waits_for_leaders = True
 
     async def copy_records(self, client: HttpClient) -> None:
-        copying = asyncio.create_task(run_requests(client, self.partitions, self._copy))
+        jobs = ((topic, index) for topic in self._state.topics for index in range(len(topic.partitions)))
+        copying = asyncio.create_task(run_requests(client, jobs, self._copy))
         try:
             with self.progress.line:
-                while not (await asyncio.wait([copying], timeout=partition_backup.SAVE_S))[0]:
+                while not (await asyncio.wait([copying], timeout=SAVE_S))[0]:
                     await self._save_progress()
                 await copying
         except BaseException:
@@ -151,10 +161,24 @@ class _Run:
                 await self._save_progress()
             raise
 
-    async def _copy(self, client: HttpClient, partition: PartitionBackup) -> None:
-        await partition.run(client, self.progress, is_patient=self._is_patient)
-        if isinstance(partition.failure, RequestFailure) and partition.failure.status == 503:
-            self._is_patient = False  # a failover has had its time
+    async def _copy(self, client: HttpClient, job: tuple[TopicCopy, int]) -> None:
+        """Note a refusal that concerns only this partition, and raise all other errors."""
+        topic, index = job
+        routes = PartitionRoutes(
+            client,
+            topic_name=topic.name,
+            topic_id=uuid_to_text(topic.topic_id),
+            partition=index,
+            waits_for_leader=self._waits_for_leaders,
+        )
+        try:
+            await self._partitions[topic.topic_id, index].run(routes, self.progress)
+        except (RequestFailure, UnsettledError) as failure:
+            if failure.exit_code is ExitCode.DENIED:
+                raise
+            if failure.exit_code is ExitCode.UNAVAILABLE:
+                self._waits_for_leaders = False  # a failover has had its time
+            self.failures[topic.topic_id, index] = failure
         self.progress.add(partitions=1)
 
     async def _save_progress(self) -> None:
@@ -165,7 +189,8 @@ class _Run:
     def checkpoint(self) -> Checkpoint:
         topics = []
         for topic in self._state.topics:
-            partitions = self.by_topic[topic.topic_id]
-            stale = tuple(index for index, one in enumerate(partitions) if one.failure is not None)
-            topics.append(replace(topic, partitions=tuple(one.copy for one in partitions), stale_partitions=stale))
+            indexes = range(len(topic.partitions))
+            copies = tuple(self._partitions[topic.topic_id, index].copy for index in indexes)
+            stale = tuple(index for index in indexes if (topic.topic_id, index) in self.failures)
+            topics.append(replace(topic, partitions=copies, stale_partitions=stale))
         return replace(self._state, topics=tuple(topics))

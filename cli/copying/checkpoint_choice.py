@@ -9,7 +9,7 @@ from archive.store import DamagedFileError, MissingFileError, NewerFormatError, 
 from cli.copying.backup_run import UNFINISHED
 from cli.copying.checkpoint_texts import checkpoint_facts, lines_text, names_text, size_of
 from cli.copying.cluster_state import select_topics
-from cli.copying.stored_records import read_manifest_of
+from cli.copying.stored_records import read_manifest_of, read_pieces
 from cli.copying.workers import Progress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
@@ -92,7 +92,7 @@ def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, Partition
 async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bool) -> None:
     """Raise Failure with every partition that has a missing or damaged file; objects are read, or only looked for."""
     copies = copies_in(store, checkpoint)
-    progress = Progress("Checked", copies, total_bytes=size_of(checkpoint) if reads_objects else None)
+    progress = Progress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
     problems = []
 
     async def check(job: tuple[str, PartitionFiles, PartitionCopy]) -> None:
@@ -102,8 +102,8 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
             if not reads_objects:
                 await files.check_presence(manifest, copy.start_offset)
             else:
-                async for entry in files.objects_from(manifest, copy.start_offset):
-                    progress.add((await files.read_object(entry)).head.size_bytes)
+                async for piece in read_pieces(files, manifest, copy.start_offset):
+                    progress.add(len(piece.slice.data))
         except (DamagedFileError, MissingFileError) as error:
             problems.append(f"{name}: {error}")
         progress.add(partitions=1)

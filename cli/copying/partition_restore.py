@@ -6,52 +6,48 @@ state of its own: it goes on after any failure, and writes nothing twice.
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncGenerator, Iterable, Iterator
 from typing import Final
 
 from archive.checkpoints import PartitionCopy
 from archive.manifests import Manifest
 from archive.partition_files import PartitionFiles
 from broker.copying.copied_batches import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
-from broker.replication.fetched import Fetched
-from broker.transactions.batch_stamps import without_transaction
-from cli.client.cluster_partitions import topic_path
-from cli.client.http_client import HttpClient, RequestFailure
+from broker.errors import ExpectedOffsetError
+from broker.transactions.batch_stamps import without_producers
+from cli.copying.partition_routes import PartitionWriter
 from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
-from cli.copying.workers import ATTEMPT_S, Progress, turn_to_leader
+from cli.copying.workers import Progress
 from cli.terminal.failure import ExitCode, Failure
-from wire.record_batch import NO_PRODUCER_ID, RecordBatch
+from wire.record_batch import RecordBatch
 
 SETBACKS_MAX: Final = 20
 """How often the log may end elsewhere than expected without any progress in between."""
-_HEADERS: Final = {"Content-Type": "application/vnd.kafka.recordbatch"}
 
 
 class PartitionRestore:
-    def __init__(self, files: PartitionFiles, copy: PartitionCopy, *, topic_name: str, topic_id: str) -> None:
-        """`topic_name`, `topic_id`: of the topic that is written."""
+    def __init__(self, files: PartitionFiles, copy: PartitionCopy, writer: PartitionWriter, *, name: str) -> None:
+        """`name`: of the partition that is written."""
         self._files = files
         self._copy = copy
-        self._name = f"{topic_name}-{files.partition}"
-        self._path = f"{topic_path(topic_name)}/partitions/{files.partition}"
-        self._topic_id = topic_id
+        self._writer = writer
+        self._name = name
         self._end_offset = 0
         """Where the log is believed to end."""
 
-    async def run(self, client: HttpClient, progress: Progress) -> None:
+    async def run(self, progress: Progress) -> None:
+        """Raises Failure and StoreError."""
         copy = self._copy
         manifest = None if copy.manifest is None else await read_manifest_of(self._files, copy)
         reached, setbacks = -1, 0
         while copy.end_offset:
             try:
                 if manifest is not None:
-                    await self._write_records(client, manifest, progress)
-                await asyncio.to_thread(self._post, client, b"", f"&end_offset={copy.end_offset}")
+                    await self._write_records(manifest, progress)
+                await self._writer.end_at(self._end_offset, copy.end_offset)
                 break
-            except RequestFailure as failure:
-                if failure.status != 412:
-                    raise
-                self._end_offset = failure.document["log_end_offset"]
+            except ExpectedOffsetError as refused:
+                self._end_offset = refused.log_end_offset
             reached, setbacks = max(reached, self._end_offset), 0 if self._end_offset > reached else setbacks + 1
             if self._end_offset > copy.end_offset or setbacks > SETBACKS_MAX:
                 raise Failure(
@@ -60,37 +56,27 @@ class PartitionRestore:
                     ExitCode.CONFLICT,
                 )
         if copy.start_offset:
-            start = {"before_offset": copy.start_offset}
-            await asyncio.to_thread(client.send, "POST", f"{self._path}/records:trim", start, repeatable=True)
+            await self._writer.start_at(copy.start_offset)
 
-    async def _write_records(self, client: HttpClient, manifest: Manifest, progress: Progress) -> None:
-        """Read the next piece while one is written."""
-        pieces = read_pieces(self._files, manifest, max(self._end_offset, self._copy.start_offset))
-        async with contextlib.aclosing(pieces):
-            piece = await anext(pieces, None)
-            while piece is not None:
-                writing = asyncio.ensure_future(asyncio.to_thread(self._write_piece, client, piece))
-                size_bytes = len(piece.slice.data)
+    async def _write_records(self, manifest: Manifest, progress: Progress) -> None:
+        """Prepare the next append while one is under way."""
+        async with contextlib.aclosing(self._appends(manifest, progress)) as appends:
+            batches = await anext(appends, None)
+            while batches is not None:
+                appending = asyncio.create_task(self._writer.append(self._end_offset, batches))
                 try:
-                    piece = await anext(pieces, None)
+                    await asyncio.sleep(0)
+                    batches = await anext(appends, None)
                 finally:
-                    await writing
-                progress.add(size_bytes)
+                    self._end_offset = await appending
 
-    def _write_piece(self, client: HttpClient, piece: Fetched) -> None:
+    async def _appends(self, manifest: Manifest, progress: Progress) -> AsyncGenerator[bytearray, None]:
         offset = max(self._end_offset, self._copy.start_offset)
-        for batches in _requests(committed_batches(piece, offset, self._copy.end_offset)):
-            parts = [one.buffer if one.producer_id == NO_PRODUCER_ID else without_transaction(one) for one in batches]
-            self._post(client, b"".join(parts))
-
-    def _post(self, client: HttpClient, body: bytes, query: str = "") -> None:
-        path = f"{self._path}/batches?topic_id={self._topic_id}&expected_offset={self._end_offset}{query}"
-        answer = client.request(
-            "POST", path, body=body, headers=_HEADERS, repeatable=True, attempt_s=ATTEMPT_S, patient=True
-        )
-        self._end_offset = answer.document()["log_end_offset"]
-        if self._end_offset < self._copy.end_offset:
-            turn_to_leader(client, answer)
+        async with contextlib.aclosing(read_pieces(self._files, manifest, offset)) as pieces:
+            async for piece in pieces:
+                for batches in _requests(committed_batches(piece, offset, self._copy.end_offset)):
+                    yield without_producers(batches)
+                progress.add(len(piece.slice.data))
 
 
 def _requests(batches: Iterable[RecordBatch]) -> Iterator[list[RecordBatch]]:

@@ -17,6 +17,7 @@ from cli.client.cluster_partitions import list_topics, topic_path
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
 from cli.copying.partition_restore import PartitionRestore
+from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import Progress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
@@ -199,20 +200,14 @@ class TopicRestore:
     async def write_records(self) -> None:
         """Create the topics that do not exist yet, and write what their partitions lack."""
         await in_threads(self._client, [topic for topic in self._topics if topic.topic_id is None], self._create)
-        partitions = [
-            PartitionRestore(
-                PartitionFiles(self._store, topic.copy.topic_id, index),
-                copy,
-                topic_name=topic.name,
-                topic_id=str(topic.topic_id),
-            )
-            for topic in self._topics
-            for index, copy in enumerate(topic.copy.partitions)
-        ]
-        progress = Progress("Restored", partitions, total_bytes=size_of(self._checkpoint))
+        partitions = [(topic, index) for topic in self._topics for index in range(len(topic.copy.partitions))]
+        progress = Progress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
 
-        async def write(client: HttpClient, partition: PartitionRestore) -> None:
-            await partition.run(client, progress)
+        async def write(client: HttpClient, job: tuple[_Topic, int]) -> None:
+            topic, index = job
+            files, name = PartitionFiles(self._store, topic.copy.topic_id, index), f"{topic.name}-{index}"
+            routes = PartitionRoutes(client, topic_name=topic.name, topic_id=str(topic.topic_id), partition=index)
+            await PartitionRestore(files, topic.copy.partitions[index], routes, name=name).run(progress)
             progress.add(partitions=1)
 
         with progress.line:

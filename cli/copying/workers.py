@@ -5,16 +5,16 @@ Stores are asynchronous and the HTTP client blocks, so jobs are coroutines that 
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
-from cli.client.http_client import Answer, HttpClient
+from cli.client.http_client import HttpClient
 from cli.terminal.invocation import current
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import size
 
 WORKERS: Final = 4
-"""Each holds at most one object of 16 MiB."""
+"""Each holds one object, or a few pieces of one."""
 ATTEMPT_S: Final = 15.0
 """How long a node may take for a request before the next one is asked; a node itself waits 10 s for a leader."""
 
@@ -61,22 +61,14 @@ async def in_threads(client: HttpClient, jobs: Iterable[Job], work: Callable[[Ht
     await run_requests(client, jobs, in_thread)
 
 
-def turn_to_leader(client: HttpClient, answer: Answer) -> None:
-    """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
-    url = answer.headers.get("X-Leader-Url")
-    if any(server.url == url for server in client.servers):
-        while client.server.url != url:
-            client.next_server()
-
-
 class Progress:
     """Counts bytes and partitions, and shows them on a terminal."""
 
-    def __init__(self, verb: str, partitions: Sequence[object], *, total_bytes: int | None = None) -> None:
+    def __init__(self, verb: str, partitions_count: int, *, total_bytes: int | None = None) -> None:
         self.line = StatusLine(current())
         self.size_bytes = 0
         self._verb = verb
-        self._partitions_count = len(partitions)
+        self._partitions_count = partitions_count
         self._finished_count = 0
         self._total = "" if total_bytes is None else f" of {size(total_bytes)}"
         self._start_s = time.monotonic()

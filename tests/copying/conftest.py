@@ -38,7 +38,7 @@ def folder(tmp_path):
 def small_objects(monkeypatch):
     """A few batches fill a block, a few blocks an object, and a few objects a page."""
     monkeypatch.setattr(objects, "BLOCK_BYTES", 200)
-    monkeypatch.setattr(objects, "OBJECT_BYTES", 2000)
+    monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", 2000)
     monkeypatch.setattr(next_object, "STEP_BYTES", 500)
     monkeypatch.setattr(manifests, "PAGE_ENTRIES", 3)
     monkeypatch.setattr("cli.copying.stored_records.BLOCK_BYTES", 200)

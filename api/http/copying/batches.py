@@ -18,12 +18,12 @@ from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.reads.leader_reads import LAST_STABLE_OFFSET, LOG_START_OFFSET
-from api.http.routing.context import Context, context_of, now_ms
+from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.forwarding import GRACE_S, RelayedRequest
 from api.http.routing.leading import Target, WriteKind, at_leader
 from api.http.routing.paths import ABOUT_LEADER, find_partition, find_topic, is_forwarded, leader_headers
-from broker.copying.copied_batches import OFFSET_MAX, check_copied, end_marker
+from broker.copying.copied_batches import OFFSET_MAX, WAIT_MS, append_batches, end_log_at
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from metadata.image import OPERATIONS_METADATA_VERSION, Broker
@@ -31,10 +31,11 @@ from metadata.integers import MAX_INT32
 from metadata.topic_names import check_not_internal
 from metadata.versions import check_version
 from wire.identifiers import uuid_to_text
-from wire.record_batch import RecordBatch
 
-WAIT_S: Final = 10.0
+WAIT_S: Final = WAIT_MS / 1000
 """For the replicas of a write, and for the leader's answer to a read."""
+OBJECT_BYTES: Final = 8 << 20
+"""Half of what the format allows: the node holds an object up to three times, and a backup asks for four at once."""
 LAST_BATCH_CRC: Final = "Last-Batch-Crc"
 IS_CLEANED: Final = "Is-Cleaned"
 _ABOUT_OBJECT: Final = {
@@ -108,30 +109,24 @@ async def get_batches(request: web.Request) -> web.Response:
 
 
 async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -> tuple[bytes, dict[str, str]]:
-    from archive.objects import OBJECT_BYTES  # noqa: PLC0415 - see the package
-    from broker.copying.next_object import LastBatch, ends_with, read_next_object  # noqa: PLC0415 - see the package
+    from broker.copying.next_object import LastBatch, read_next_object  # noqa: PLC0415 - see the package
 
     await wait_for_leader_syncs([replica], context.node.purgatory)
-    start_offset, end_offset = replica.earliest_offset, replica.latest_offset(committed_only=True)
-    offset = max(query.offset, start_offset)
-    if query.last_crc is not None and offset > start_offset:
-        is_continued = await ends_with(replica, offset, LastBatch(query.last_leader_epoch, query.last_crc))
-    else:
-        is_continued = offset <= replica.high_watermark
-    if not is_continued:
-        message = f"{replica.name} does not have the copy's last batch before offset {offset}: copy it from its start"
-        raise ApiError(409, OTHER_HISTORY, message)
+    last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
     max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)
     held = request_bytes().separate()
-    held.reserve_answer(max_bytes if offset < end_offset else 0)
+    held.reserve_answer(2 * max_bytes)  # what is read, and the object made of it
     try:
-        found = await read_next_object(replica, offset, end_offset=end_offset, max_bytes=max_bytes)
+        found = await read_next_object(replica, query.offset, last, max_bytes=max_bytes)
     finally:
         held.release()
+    if found is None:
+        message = f"{replica.name} does not have the copy's last batch before offset {query.offset}: copy all of it"
+        raise ApiError(409, OTHER_HISTORY, message)
     return bytes(found.stored.data), {
-        LOG_START_OFFSET: str(start_offset),
-        LAST_STABLE_OFFSET: str(end_offset),
-        LAST_BATCH_CRC: str(-1 if found.last_batch is None else found.last_batch.crc),
+        LOG_START_OFFSET: str(found.log_start_offset),
+        LAST_STABLE_OFFSET: str(found.last_stable_offset),
+        LAST_BATCH_CRC: str(found.last_crc),
         IS_CLEANED: "true" if found.is_cleaned else "false",
     }
 
@@ -150,15 +145,12 @@ async def post_batches(request: web.Request) -> web.Response:
         raise bad_request(f"end_offset is {query.end_offset}: it must not be below expected_offset")
 
     async def locally(replica: Replica, leader: Broker) -> tuple[CopyReceipt | msgspec.Raw, Broker]:
-        buffer = bytearray(body)
-        batches = check_copied(buffer, expected_offset=query.expected_offset)
-        if query.end_offset is not None and query.end_offset > query.expected_offset:
-            producer = await context.node.producer_ids.allocate()
-            buffer = end_marker(producer, end_offset=query.end_offset, now_ms=now_ms())
-            batches = [RecordBatch(buffer, 0)]
-        end_offset = await replica.append_copied(
-            buffer, batches, expected_offset=query.expected_offset, timeout_ms=int(WAIT_S * 1000)
-        )
+        if query.end_offset is None:
+            end_offset = await append_batches(replica, body, expected_offset=query.expected_offset)
+        else:
+            end_offset = await end_log_at(
+                context.node, replica, query.end_offset, expected_offset=query.expected_offset
+            )
         return CopyReceipt(topic_name=topic.name, partition_id=partition, log_end_offset=end_offset), leader
 
     async def remotely(leader: Broker) -> tuple[CopyReceipt | msgspec.Raw, Broker]:

@@ -26,7 +26,7 @@ def _batches() -> list[Route]:
             batches.get_batches,
             needs=READ_TOPIC,
             name="readKraftObject",
-            summary="Read the next object of a backup: up to 16 MiB of batches below the last stable offset.",
+            summary="Read the next object of a backup: up to 8 MiB of batches below the last stable offset.",
             query=batches.ObjectQuery,
             answers={200: {STORE_FILE: bytes}},
             answer_headers=batches.ABOUT_OBJECT,

@@ -1,0 +1,113 @@
+"""A partition of a running cluster as a backup reads it and a restore writes it: the interfaces, and HTTP.
+
+Each request is repeated while that may help, at most for the command's timeout, and then raises Failure.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from archive.objects import decode_object
+from broker.copying.next_object import LastBatch, NextObject
+from broker.errors import ExpectedOffsetError
+from cli.client.cluster_partitions import topic_path
+from cli.client.http_client import Answer, HttpClient, RequestFailure
+from cli.copying.cluster_state import STORE_FILE
+from cli.copying.workers import ATTEMPT_S
+
+_BATCHES: Final = {"Content-Type": "application/vnd.kafka.recordbatch"}
+
+
+class PartitionReader(Protocol):
+    async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
+        """As `read_next_object`."""
+        ...
+
+
+class PartitionWriter(Protocol):
+    """`append` and `end_at` raise ExpectedOffsetError unless the log ends at `expected_offset`."""
+
+    async def append(self, expected_offset: int, batches: bytearray) -> int:
+        """Return the log's end once the batches are committed."""
+        ...
+
+    async def end_at(self, expected_offset: int, end_offset: int) -> None:
+        """Return once the log is committed up to `end_offset`."""
+        ...
+
+    async def start_at(self, start_offset: int) -> None: ...
+
+
+class PartitionRoutes:
+    def __init__(
+        self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, waits_for_leader: bool = True
+    ) -> None:
+        self._client = client
+        self._path = f"{topic_path(topic_name)}/partitions/{partition}"
+        self._topic_id = topic_id
+        self._waits_for_leader = waits_for_leader
+
+    async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
+        query = f"offset={offset}" + (
+            "" if last is None else f"&last_crc={last.crc}&last_leader_epoch={last.leader_epoch}"
+        )
+        try:
+            answer = await self._request("GET", query, {"Accept": STORE_FILE})
+        except RequestFailure as failure:
+            if failure.status in {409, 416}:
+                return None
+            raise
+        stored, headers = decode_object(answer.body, place=f"the answer of {self._client.server}"), answer.headers
+        found = NextObject(
+            stored,
+            log_start_offset=int(headers["Log-Start-Offset"]),
+            last_stable_offset=int(headers["Last-Stable-Offset"]),
+            last_crc=int(headers["Last-Batch-Crc"]),
+            is_cleaned=headers["Is-Cleaned"] == "true",
+        )
+        if stored.head.end_offset < found.last_stable_offset:
+            self._turn_to_leader(answer)
+        return found
+
+    async def append(self, expected_offset: int, batches: bytearray) -> int:
+        answer = await self._write(expected_offset, "", batches)
+        self._turn_to_leader(answer)
+        return int(answer.document()["log_end_offset"])
+
+    async def end_at(self, expected_offset: int, end_offset: int) -> None:
+        await self._write(expected_offset, f"&end_offset={end_offset}", b"")
+
+    async def start_at(self, start_offset: int) -> None:
+        path, start = f"{self._path}/records:trim", {"before_offset": start_offset}
+        await asyncio.to_thread(self._client.send, "POST", path, start, repeatable=True, patient=True)
+
+    async def _write(self, expected_offset: int, query: str, body: bytes | bytearray) -> Answer:
+        try:
+            return await self._request("POST", f"expected_offset={expected_offset}{query}", _BATCHES, body)
+        except RequestFailure as failure:
+            if failure.status != 412:
+                raise
+            end_offset = failure.document["log_end_offset"]
+        raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=end_offset)
+
+    async def _request(
+        self, method: str, query: str, headers: Mapping[str, str], body: bytes | bytearray | None = None
+    ) -> Answer:
+        return await asyncio.to_thread(
+            self._client.request,
+            method,
+            f"{self._path}/batches?topic_id={self._topic_id}&{query}",
+            body=body,
+            headers=headers,
+            repeatable=True,
+            retry=self._waits_for_leader,
+            attempt_s=ATTEMPT_S,
+            patient=True,
+        )
+
+    def _turn_to_leader(self, answer: Answer) -> None:
+        """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
+        client, url = self._client, answer.headers.get("X-Leader-Url")
+        if any(server.url == url for server in client.servers):
+            while client.server.url != url:
+                client.next_server()
