@@ -378,6 +378,7 @@ class _Process:
         """Start the listeners. The import of aiohttp takes long, and the quorum elects its leader meanwhile."""
         import_http_api()
         from api.http.app import create_app  # noqa: PLC0415 - see above
+        from api.http.groups.lag_history import LAG_HISTORY  # noqa: PLC0415 - see above
         from api.http.listener import HttpListener  # noqa: PLC0415 - see above
 
         app = create_app(self._node, _http_settings(self._config, self._tls))
@@ -396,6 +397,7 @@ class _Process:
             except OSError as error:
                 raise StartError(cannot_listen("HTTP", str(at), error)) from error
             self._listeners.append(listener)
+        app[LAG_HISTORY].start()
 
     async def run(self, *, is_new: bool) -> int:
         """Run until a signal or a failure; returns the exit code, or raises OtherHistoryError.

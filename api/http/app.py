@@ -17,6 +17,7 @@ from api.http.access.login import quiet_challenge
 from api.http.atomic.atomic_batches import TRANSACTIONAL_IDS, serve_calls
 from api.http.atomic.transactional_ids import TransactionalIds
 from api.http.consumers.instances import INSTANCES, Instances
+from api.http.groups.lag_history import LAG_HISTORY, LagHistory
 from api.http.listener import GuardedConnection
 from api.http.metrics.group_series import GROUP_SERIES, GroupSeries
 from api.http.metrics.loop_delay import LOOP_DELAY, LoopDelay
@@ -79,6 +80,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     tails = app[TAILS] = Tails(context)
     app[SEARCH_TURNS] = SearchTurns()
     group_series = app[GROUP_SERIES] = GroupSeries(context)
+    lag_history = app[LAG_HISTORY] = LagHistory(context)
     loop_delay = app[LOOP_DELAY] = LoopDelay()
     schema_registry = app[SCHEMA_REGISTRY] = SchemaRegistry(settings.schema_registry_url)
     add_routes(app, routes())
@@ -93,6 +95,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
         await instances.close()
         await tails.close()
         await group_series.close()
+        await lag_history.close()
         loop_delay.close()
         await schema_registry.close()
         await context.close()

@@ -21,6 +21,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
+    /consumer-lags
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
 """
@@ -31,7 +32,7 @@ SHORT_ANSWERS = """
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment
     /brokers /brokers/{broker_id} /brokers/-/configs /brokers/{broker_id}/configs /brokers/{broker_id}/configs/{config}
     /broker-configs /broker-configs/{config} /brokers/-/rates /brokers/{broker_id}/rates /brokers/-/log-directories
-    /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
+    /brokers/-/versions /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
 """
 """Lists of brokers, replicas, settings or samples."""
 APIS_WITH_LISTS_ONLY_IN_ANSWERS = {"ApiVersions", "SaslHandshake", "DescribeCluster", "DescribeAcls"}

@@ -72,6 +72,7 @@ SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER, 
 
 DESCRIBE_GROUP: Final = (group(Operation.DESCRIBE),)
 SEE_OFFSETS: Final = (*DESCRIBE_GROUP, *SEE_TOPICS)
+SEE_LAGS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER), *SEE_TOPICS)
 JOIN_GROUP: Final = (group(Operation.READ),)
 READ_IN_GROUP: Final = (*JOIN_GROUP, topic(Operation.READ, Place.BODY))
 

@@ -32,7 +32,7 @@ from api.http.routing.paths import check_cluster, is_forwarded
 from api.http.routing.resources import Links
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
 from broker.configuration.restart_settings import without_settled
-from metadata.broker_settings import CLUSTER_WIDE
+from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
 from metadata.image import Broker
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from metadata.topic_configs import ConfigSource, ConfigType
@@ -194,6 +194,7 @@ def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]
         "is_default": entry.source is ConfigSource.DEFAULT,
         "is_read_only": entry.is_read_only,
         "is_sensitive": entry.type is ConfigType.PASSWORD,
+        "has_effect": entry.name not in DYNAMIC_SETTINGS or DYNAMIC_SETTINGS[entry.name].config.has_effect,
         "source": entry.source,
         "documentation": entry.documentation,
         "synonyms": synonyms_of(entry.synonyms),

@@ -60,6 +60,7 @@ def _resources(request: web.Request, group_id: str) -> list[GroupConfigData]:
             is_default=entry.is_default,
             is_read_only=False,
             is_sensitive=False,
+            has_effect=entry.config.has_effect,
             source=entry.source,
             documentation=entry.config.documentation,
             synonyms=synonyms_of(entry.synonyms),

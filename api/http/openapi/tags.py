@@ -8,7 +8,7 @@ from typing import Final
 TAGS: Final = {
     "Configs (v3)": r"/v3/.*configs",
     "Records (v3)": r"/v3/.*/(records|batches|producers|schemas)",
-    "Consumer Group (v3)": r"/v3/.*/consumer-groups",
+    "Consumer Group (v3)": r"/v3/.*/consumer-(groups|lags)",
     "Transaction (v3)": r"/v3/.*transactions",
     "ACL (v3)": r"/v3/.*/(acls|access-control)",
     "User (v3)": r"/v3/.*/users",

@@ -49,6 +49,8 @@ class ConfigData(Resource):
     is_read_only: bool
     """Whether only the configuration file can change it."""
     is_sensitive: bool
+    has_effect: bool
+    """False for a setting of Kafka that is accepted and ignored."""
     source: ConfigSource
     documentation: str
     synonyms: list[ConfigSynonymData]

@@ -1,7 +1,8 @@
-"""Overviews of brokers and topics: how busy they are and were, how full the disks, all topics at a glance."""
+"""Overviews: how busy brokers and topics are and were, versions and disks, all topics and lags at a glance."""
 
-from api.http.access.needs import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, SEE_TOPICS
-from api.http.cluster import log_directories
+from api.http.access.needs import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, SEE_LAGS, SEE_TOPICS
+from api.http.cluster import broker_versions, log_directories
+from api.http.groups import topic_lags
 from api.http.metrics import broker_rates, topic_rates
 from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.route import Route
@@ -9,6 +10,10 @@ from api.http.topics import topic_summaries
 
 
 def routes() -> list[Route]:
+    return [*_brokers(), *_topics()]
+
+
+def _brokers() -> list[Route]:
     return [
         Route(
             "GET",
@@ -47,6 +52,30 @@ def routes() -> list[Route]:
             name="getKraftLogDirectories",
             summary="Show how full the disks of a broker are.",
             answers={200: log_directories.LogDirectoriesData},
+        ),
+        Route(
+            "GET",
+            CLUSTER + broker_versions.PATH,
+            broker_versions.list_versions,
+            needs=DESCRIBE_CLUSTER,
+            name="listKraftBrokerVersions",
+            summary="Show which release each broker runs.",
+            answers={200: broker_versions.BrokerVersionList},
+        ),
+    ]
+
+
+def _topics() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            CLUSTER + topic_lags.PATH,
+            topic_lags.list_lags,
+            needs=SEE_LAGS,
+            name="listKraftConsumerLags",
+            summary="List how far each group is behind on each topic, now and in the last hour.",
+            query=topic_lags.LagsQuery,
+            answers={200: topic_lags.TopicLagList},
         ),
         Route(
             "GET",

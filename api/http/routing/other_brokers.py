@@ -35,10 +35,16 @@ def check_receiver(request: web.Request, broker: Broker) -> None:
 
 
 async def ask(
-    context: Context, broker: Broker, path: str, decoder: msgspec.json.Decoder[T], query: dict[str, str] | None = None
+    context: Context,
+    broker: Broker,
+    path: str,
+    decoder: msgspec.json.Decoder[T],
+    query: dict[str, str] | None = None,
+    *,
+    timeout_s: float = ANSWER_S,
 ) -> T:
     """Return the broker's answer; `path` is relative to the cluster's resource. Raises ApiError."""
-    answer = await context.forwarder.get(broker, path, query=query, timeout_s=ANSWER_S)
+    answer = await context.forwarder.get(broker, path, query=query, timeout_s=timeout_s)
     try:
         return decoder.decode(answer.body)
     except DecodeError:

@@ -69,6 +69,7 @@ def _resource(request: web.Request, links: Links, topic: Topic, entry: ConfigEnt
         is_default=entry.is_default,
         is_read_only=False,
         is_sensitive=False,
+        has_effect=config.has_effect,
         source=entry.source,
         documentation=config.documentation,
         synonyms=synonyms_of(entry.synonyms),

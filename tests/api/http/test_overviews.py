@@ -1,5 +1,8 @@
 """Overviews of brokers and topics, asked at any of three real nodes."""
 
+import tomllib
+from pathlib import Path
+
 import pytest
 import pytest_asyncio
 
@@ -87,3 +90,19 @@ async def test_any_node_knows_how_full_the_disks_are(api):
             assert 0 < directory["usable_bytes"] < directory["total_bytes"]
             alone = (await api("GET", f"{C}/brokers/{broker['broker_id']}/log-directories", node=node)).body
             assert broker["log_directories"][0]["path"] == alone["log_directories"][0]["path"]
+
+
+async def test_any_node_knows_the_release_of_each_broker(api):
+    released = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]["version"]
+    brokers = (await api("GET", f"{C}/brokers/-/versions", node=2)).body["data"]
+    assert dict.fromkeys((1, 2, 3), released) == {one["broker_id"]: one["version"] for one in brokers}
+
+
+async def test_settings_say_whether_they_have_an_effect(api):
+    for path, ignored, used in (
+        ("topics/t", "segment.jitter.ms", "segment.ms"),
+        ("brokers/2", "num.io.threads", "log.dirs"),
+    ):
+        settings = (await api("GET", f"{C}/{path}/configs")).body["data"]
+        effects = {one["name"]: one["has_effect"] for one in settings}
+        assert (False, True) == (effects[ignored], effects[used])

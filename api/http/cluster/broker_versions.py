@@ -1,0 +1,49 @@
+"""The release that each broker runs. Each broker knows its own: this node asks the others."""
+
+from typing import Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Struct
+
+from api.http.protocol.answers import Answer, Listing
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.other_brokers import ask_others
+from api.http.routing.paths import check_cluster
+from api.http.routing.resources import Links
+from broker.release import VERSION
+
+PATH: Final = "/brokers/-/versions"
+
+
+class BrokerVersion(Answer):
+    broker_id: int
+    version: str | None
+    """Of Kraft; null if the broker did not answer, or runs a release before 0.2.0."""
+    metadata_version_max: int
+    """The latest metadata version that it knew when it last started."""
+
+
+class BrokerVersionList(Listing, tag="KraftBrokerVersionList"):
+    data: list[BrokerVersion]
+
+
+class _Answered(Struct):
+    data: list[BrokerVersion]
+
+
+_decoder: Final = msgspec.json.Decoder(_Answered)
+
+
+async def list_versions(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    answers = await ask_others(request, PATH, _decoder)
+    versions = {one.broker_id: one.version for answer in answers for one in answer.data if one.version}
+    versions[context.node.broker_id] = VERSION
+    data = [
+        BrokerVersion(broker_id=key, version=versions.get(key), metadata_version_max=broker.metadata_version_max)
+        for key, broker in sorted(context.node.image.brokers.items())
+    ]
+    return json_reply(Links(request).list_of(BrokerVersionList, PATH, data))

@@ -1,0 +1,147 @@
+"""The lag of each group that this node coordinates on each of its topics: now, and in the last hour.
+
+The history is in memory, so it begins again when a group gets another coordinator. Memory and work are bounded: the
+`SERIES_MAX` largest lags have a history, and a round of samples takes one period for every `TOPICS_PER_PERIOD` topics,
+since the leaders are asked once for each topic.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from array import array
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from aiohttp import web
+
+from api.http.groups.group_lags import states_of
+from api.http.routing.context import now_ms
+from broker.groups.offsets import TopicPartition
+from broker.steps import Pace, runs, sort
+from broker.traffic_history import HOUR_MS
+from wire.errors import RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from api.http.routing.context import Context
+    from api.http.topics.partition_states import States
+    from broker.groups.group import Group
+
+PERIOD_MS: Final = 30_000
+SERIES_MAX: Final = 2_000
+TOPICS_PER_PERIOD: Final = 200
+TOPICS_AT_ONCE: Final = 20
+UNKNOWN: Final = -1
+
+
+class GroupTopic(NamedTuple):
+    group_id: str
+    topic: str
+
+
+class Progress(NamedTuple):
+    """How far a group has read a topic."""
+
+    group: Group
+    offsets: dict[int, int]
+    """The committed offsets, by partition."""
+    member_ids: set[str]
+    """The members that read the topic now."""
+
+
+class LagHistory:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._series: dict[GroupTopic, array[int]] = {}
+        """Times and lags in turn, the oldest first."""
+        self.last_lags: Mapping[GroupTopic, int | None] = {}
+        """Of the last round, also for lags without a history."""
+        self._sampling: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        self._sampling = asyncio.get_running_loop().create_task(self._sample_regularly(), name="lag history")
+
+    async def close(self) -> None:
+        if self._sampling is not None:
+            self._sampling.cancel()
+            await asyncio.gather(self._sampling, return_exceptions=True)
+
+    def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None]]:
+        """Return the times and lags after `since_ms`, the oldest first."""
+        series = self._series.get(key, ())
+        pairs = zip(series[::2], series[1::2], strict=True)
+        return [(at_ms, None if lag == UNKNOWN else lag) for at_ms, lag in pairs if at_ms > since_ms]
+
+    async def take_samples(self, at_ms: int) -> None:
+        """Add the current lags to the history. Raises RefusedError while a coordinator loads."""
+        groups = await self._context.node.groups.groups(lambda _: True)
+        lags = await read_lags(self._context, await progress_of(self._context, groups, lambda _: True))
+        largest = await sort(lags, key=lambda key: (-(lags[key] or 0), key not in self._series))
+        kept, pace = {}, Pace()
+        for key in largest[:SERIES_MAX]:
+            series = kept[key] = self._series.get(key) or array("q")
+            lag = lags[key]
+            series.extend((at_ms, UNKNOWN if lag is None else lag))
+            while series[0] <= at_ms - HOUR_MS:
+                del series[:2]
+            await pace.pause_if_due()
+        self._series, self.last_lags = kept, lags
+
+    async def _sample_regularly(self) -> None:
+        while True:
+            periods = 1 + len({key.topic for key in self.last_lags}) // TOPICS_PER_PERIOD
+            due_ms = (round(now_ms() / PERIOD_MS) + periods) * PERIOD_MS  # the same times on all nodes
+            await asyncio.sleep((due_ms - now_ms()) / 1000)
+            with suppress(RefusedError):
+                await self.take_samples(due_ms)
+
+
+async def progress_of(
+    context: Context, groups: Iterable[Group], is_wanted: Callable[[str], bool]
+) -> dict[GroupTopic, Progress]:
+    """Return the progress on each existing, wanted topic that a group has committed offsets for or reads now."""
+    image, pace, found = context.node.image, Pace(), dict[GroupTopic, Progress]()
+    for group in groups:
+        readers: dict[str, set[str]] = {name: set() for name in group.offsets.by_topic}
+        for member in list(group.members):
+            for assigned in group.assignment_of(member.member_id):
+                readers.setdefault(assigned.topic, set()).add(member.member_id)
+            await pace.pause_if_due()
+        for name, member_ids in readers.items():
+            if (topic := image.topic(name)) is not None and is_wanted(name):
+                committed = group.offsets.by_topic.get(name, {})
+                offsets = {index: one.offset for index, one in committed.items() if index < len(topic.partitions)}
+                found[GroupTopic(group.group_id, name)] = Progress(group, offsets, member_ids)
+            await pace.pause_if_due()
+    return found
+
+
+async def read_lags(context: Context, progress: Mapping[GroupTopic, Progress]) -> dict[GroupTopic, int | None]:
+    """Ask the leaders, and return the sum of each group's lags on each topic.
+
+    The sum is None if the group has committed nothing there, or if a leader does not answer.
+    """
+    by_topic, pace = dict[str, set[int]](), Pace()
+    for key, one in progress.items():
+        by_topic.setdefault(key.topic, set()).update(one.offsets)
+        await pace.pause_if_due()
+    states: States = {}
+    for topics in runs(by_topic, TOPICS_AT_ONCE):
+        partitions = [TopicPartition(topic, index) for topic in topics for index in by_topic[topic]]
+        states |= await states_of(context, partitions, as_node=True)
+        await pace.pause_if_due()
+    return dict(await pace.collect((key, _lag(key.topic, one.offsets, states)) for key, one in progress.items()))
+
+
+def _lag(topic: str, offsets: Mapping[int, int], states: States) -> int | None:
+    total = 0
+    for partition, offset in offsets.items():
+        state = states.get((topic, partition))
+        if state is None or state.high_watermark is None:
+            return None
+        total += max(0, state.high_watermark - max(0, offset))
+    return total if offsets else None
+
+
+LAG_HISTORY: Final = web.AppKey("lag_history", LagHistory)

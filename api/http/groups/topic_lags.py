@@ -1,0 +1,151 @@
+"""`GET C/consumer-lags`: which groups read which topics, how far they are behind, and were in the last hour.
+
+Each coordinator answers for its groups. One that is down does not fail the answer, which says that it is incomplete.
+"""
+
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.access.rights import client_rights
+from api.http.groups.group_resources import StateName
+from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupTopic, Progress, progress_of, read_lags
+from api.http.protocol.answers import Answer, Listing, ListMetadata
+from api.http.protocol.group_errors import coordinator_unavailable
+from api.http.protocol.query import Query
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context, context_of, now_ms
+from api.http.routing.declared_input import query_of
+from api.http.routing.other_brokers import ANSWER_S, ask, read_each
+from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.resources import Links
+from broker.groups.host import OFFSETS_TOPIC
+from broker.steps import collect, sort
+from broker.traffic_history import HOUR_MS
+from metadata.access.acls import ResourceType
+from metadata.image import Broker
+from wire.errors import RefusedError
+
+PATH: Final = "/consumer-lags"
+LAGS_MAX: Final = 200
+COORDINATOR_ANSWER_S: Final = 3 * ANSWER_S
+"""A coordinator may itself wait for a leader that is down."""
+
+
+class LagsQuery(Query):
+    topic: str | None = None
+    """Only lags on this topic."""
+    group: str | None = None
+    """Only lags of this group."""
+    seconds: Annotated[int, Meta(ge=0, le=HOUR_MS // 1000)] = 0
+    """How far `samples` go back; 3600 is all that a coordinator remembers."""
+    limit: Annotated[int, Meta(ge=1, le=LAGS_MAX)] = 100
+
+
+class LagSample(Answer, gc=False):
+    timestamp: int
+    """In milliseconds since 1970."""
+    lag: int | None
+
+
+class TopicLag(Answer):
+    """A group on one topic."""
+
+    consumer_group_id: str
+    topic_name: str
+    state: StateName
+    members_count: int
+    """The members that read this topic now."""
+    lag: int | None
+    """The sum over the partitions with a committed offset; null if there is none, or if a leader does not answer. It is
+    that of the last sample if the request covers more than 20 topics at one coordinator."""
+    samples: list[LagSample]
+    """The oldest first, one for each 30 s, since the group has its coordinator."""
+
+
+class TopicLagList(Listing, tag="KraftTopicLagList"):
+    data: list[TopicLag]
+    """The largest lag first."""
+    total_count: int
+    """How many there are without `limit`."""
+    is_complete: bool
+    """False if groups may be missing, because a coordinator is down, loading, or of an older release."""
+
+
+class _Found(Struct):
+    data: list[TopicLag]
+    total_count: int
+
+
+_decoder: Final = msgspec.json.Decoder(_Found)
+
+
+async def list_lags(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    query = query_of(request, LagsQuery)
+    if is_forwarded(request):
+        return json_reply(await _local_lags(request, query))
+    coordinator_ids = _coordinator_ids(context)
+
+    async def read(broker: Broker) -> _Found | None:
+        if broker.broker_id not in coordinator_ids:
+            return None
+        if broker.broker_id == context.node.broker_id:
+            return await _local_lags(request, query)
+        return await ask(context, broker, PATH, _decoder, dict(request.query), timeout_s=COORDINATOR_ANSWER_S)
+
+    found = {broker.broker_id: one for broker, one in await read_each(context, read) if one is not None}
+    data = [lag for one in found.values() for lag in one.data]
+    data.sort(key=lambda one: (-(one.lag or 0), one.consumer_group_id, one.topic_name))
+    answer = TopicLagList(
+        metadata=ListMetadata(self=Links(request).url(PATH), next=None),
+        data=data[: query.limit],
+        total_count=sum(one.total_count for one in found.values()),
+        is_complete=found.keys() == coordinator_ids,
+    )
+    return json_reply(answer)
+
+
+def _coordinator_ids(context: Context) -> set[int | None]:
+    """Return the leaders of the offsets topic, with None for a partition that has none."""
+    image = context.node.image
+    if (topic := image.topic(OFFSETS_TOPIC)) is None:
+        return set()
+    leaders = (image.leader_of(topic, index) for index in range(len(topic.partitions)))
+    return {None if leader is None else leader.broker_id for leader in leaders}
+
+
+async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
+    context, history, rights = context_of(request), request.app[LAG_HISTORY], client_rights()
+    try:
+        groups = await context.node.groups.groups(
+            lambda group: query.group in (None, group.group_id) and rights.may_see(ResourceType.GROUP, group.group_id)
+        )
+    except RefusedError as refused:
+        raise coordinator_unavailable(refused.message) from None
+    progress = await progress_of(
+        context, groups, lambda topic: query.topic in (None, topic) and rights.may_see(ResourceType.TOPIC, topic)
+    )
+    is_quick = len({key.topic for key in progress}) <= TOPICS_AT_ONCE
+    lags = await read_lags(context, progress) if is_quick else history.last_lags
+    largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
+    since_ms = now_ms() - 1000 * query.seconds
+    data = await collect(
+        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
+        for key in largest[: query.limit]
+    )
+    return _Found(data, len(progress))
+
+
+def _topic_lag(key: GroupTopic, progress: Progress, lag: int | None, samples: list[tuple[int, int | None]]) -> TopicLag:
+    return TopicLag(
+        consumer_group_id=key.group_id,
+        topic_name=key.topic,
+        state=progress.group.state.name,
+        members_count=len(progress.member_ids),
+        lag=lag,
+        samples=[LagSample(timestamp=at_ms, lag=then) for at_ms, then in samples],
+    )

@@ -1,0 +1,5 @@
+"""The version of the code that runs. The installed package may be newer: it is replaced before a node restarts."""
+
+from typing import Final
+
+VERSION: Final = "0.2.0"
