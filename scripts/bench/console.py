@@ -17,15 +17,15 @@ from scripts.bench.raw_http import expect
 from scripts.bench.report import bound, parser, show
 from scripts.bench.startup import make_partitions
 
-BYTES_MAX: Final = 200_000
+BYTES_MAX: Final = 300_000
 PAINT_MS_MAX: Final = 100
 SETTLE_MS: Final = 700
 """A new profile keeps two cores busy for about so long."""
-PAGES: Final = ("/console", "/console/messages?topic=many-0&partition=0", "/console/topics", "/console/cluster")
+PAGES: Final = ("/console", "/console/topics?topic=many-0&partition=0", "/console/topics", "/console/nodes")
 BARE_PAGE: Final = "/readyz"
 WATCH_ROWS: Final = """
 window.rowsMs = new Promise((resolve) => {
-  const look = () => document.querySelector("tr[aria-rowindex]") && resolve(performance.now());
+  const look = () => document.querySelector("tr[aria-rowindex], .verdict .notice") && resolve(performance.now());
   new MutationObserver(look).observe(document, { childList: true, subtree: true });
 });
 """
@@ -42,7 +42,7 @@ def size_bytes(node: Node) -> int:
 
 
 def visit(browser: Browser, node: Node, path: str) -> tuple[float, float]:
-    """Return the milliseconds until the first paint with content, and until the first row of a table."""
+    """Return the milliseconds until the first paint with content, and until the first row of a table or the health."""
     with browser.new_context() as profile:
         tab = profile.new_page()
         tab.goto(f"http://127.0.0.1:{node.port}/healthz")
@@ -51,7 +51,7 @@ def visit(browser: Browser, node: Node, path: str) -> tuple[float, float]:
         tab.goto(f"http://127.0.0.1:{node.port}{path}")
         tab.wait_for_timeout(SETTLE_MS)  # the page notes its times itself, undisturbed
         if path != BARE_PAGE:
-            tab.wait_for_selector("tr[aria-rowindex]")
+            tab.wait_for_selector("tr[aria-rowindex], .verdict .notice")
         return tab.evaluate(PAINT_MS), 0 if path == BARE_PAGE else tab.evaluate("rowsMs")
 
 

@@ -69,6 +69,8 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     await expect(figure(tab, "Partitions")).to_have_text("2")
     setting = ask(cluster, "GET", "/topics/invoices/configs/retention.ms")
     assert "86400000" == setting["value"]
+    await tab.get_by_role("link", name="Settings").click()
+    await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("retention.ms")
     await button(tab, "Delete topic").click()
     await dialog.get_by_role("textbox").fill("invoice")
     await button(dialog, "Delete topic").click()
@@ -123,7 +125,7 @@ async def test_a_topic_named_like_all_topics_shows_only_its_own_settings(tab, cl
     create(cluster, "beside")
     await tab.goto(address(cluster, "/console/topics?topic=-&show=settings"))
     await tab.get_by_placeholder("Search settings").fill("segment.jitter.ms")
-    await expect(tab.get_by_role("grid", name="Settings")).to_have_attribute("aria-rowcount", "2")
+    await expect(tab.get_by_role("table", name="Without effect settings").locator("tr")).to_have_count(1)
 
 
 @pytest.mark.long
@@ -136,8 +138,9 @@ async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab,
 async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
     create(cluster, "kept")
     await tab.goto(address(cluster, "/console/topics?topic=kept&show=settings"))
-    await tab.get_by_placeholder("Search settings").fill("retention.ms")
-    await (await row(tab, "Settings", "604800000 (7 d)")).click()
+    await expect(tab.locator("summary b")).to_have_text(["Common", "Other", "Without effect"])
+    await expect(tab.get_by_text("segment.jitter.ms")).to_be_hidden()
+    await button(tab, "Change retention.ms").click()
     dialog = tab.get_by_role("dialog")
     await expect(dialog).to_contain_text("Default: 604800000 (7 d)")
     await dialog.get_by_label("Value").fill("a week")
@@ -146,17 +149,33 @@ async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
     await dialog.get_by_label("Value").fill("3600000")
     await expect(dialog).to_contain_text("3600000 (1 h)")
     await button(dialog, "Save").click()
-    await (await row(tab, "Settings", "set here")).click()
+    await expect(tab.get_by_role("table").first).to_contain_text("3600000 (1 h) set here")
+    await button(tab, "Change retention.ms").click()
     await dialog.get_by_label("Use the default").check()
     await button(dialog, "Save").click()
-    await row(tab, "Settings", "604800000 (7 d)")
+    await expect(tab.get_by_role("table", name="Common settings")).to_contain_text("604800000 (7 d)")
     assert ask(cluster, "GET", "/topics/kept/configs/retention.ms")["is_default"]
+
+
+async def test_one_changes_a_setting_of_all_nodes_on_the_page_of_one(tab, cluster):
+    await tab.goto(address(cluster, "/console/nodes?node=2"))
+    await expect(await row(tab, "Disks", "node-2")).to_contain_text("free")
+    await tab.get_by_placeholder("Search settings").fill("log.retention.bytes")
+    await button(tab, "Change log.retention.bytes").click()
+    await tab.get_by_label("Value").fill("1099511627776")
+    await button(tab, "Save").click()
+    await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("(1 TiB) all nodes")
+    await button(tab, "Change log.retention.bytes").click()
+    await tab.get_by_label("Use the default").check()
+    await button(tab, "Save").click()
+    await expect(tab.get_by_role("dialog")).to_be_hidden()
+    assert [] == ask(cluster, "GET", "/broker-configs")["data"]
 
 
 async def test_one_adds_partitions_and_trims_one(tab, cluster):
     create(cluster, "grown", 2)
     write(cluster, "grown", 10, partition=1)
-    await tab.goto(address(cluster, "/console/topics?topic=grown"))
+    await tab.goto(address(cluster, "/console/topics?topic=grown&show=partitions"))
     await button(tab, "Trim partition 1").click()
     await tab.get_by_role("spinbutton").fill("4")
     await button(tab, "Delete records").last.click()
@@ -284,3 +303,7 @@ async def test_one_tries_out_an_operation(tab, cluster):
     await operation.locator("input[name=topic]").fill("none")
     await button(operation, "Send").click()
     await expect(operation.get_by_label("Answer")).to_contain_text("40401")
+    await tab.goto(address(cluster, "/console/docs?operation=produceRecord"))
+    bodies = tab.locator("#produceRecord").get_by_role("table")
+    await expect(bodies.locator("th")).to_have_text(["body", "writes"])
+    await expect(bodies.locator("td code").first).to_have_text("application/json")

@@ -28,9 +28,10 @@ def orders(cluster):
 
 
 async def test_one_opens_a_topic_and_a_record_and_shares_its_address(tab, cluster, orders):
-    await tab.goto(address(cluster))
-    await expect(tab.get_by_placeholder("Find a topic")).to_be_focused()
+    await tab.goto(f"{address(cluster)}/topics")
+    await expect(tab.get_by_placeholder("Search topics")).to_be_focused()
     await tab.keyboard.type("ORD")
+    await expect(tab.get_by_text("1 of ")).to_be_visible()
     await tab.keyboard.press("ArrowDown")
     await tab.keyboard.press("Enter")
     await expect(rows(tab).first).to_contain_text("k299")

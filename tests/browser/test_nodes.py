@@ -18,8 +18,8 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
     write(cluster, "events", {"key": text("before"), "value": None})
     cluster.wait_well("events", 1)
     state = await open_tab()
-    await state.goto(f"http://127.0.0.1:{cluster[1].port}/console/cluster")
-    await expect(state.get_by_text("The cluster is healthy.")).to_be_visible()
+    await state.goto(f"http://127.0.0.1:{cluster[1].port}/console/nodes")
+    await expect(state.get_by_role("link", name="Healthy")).to_be_visible()
     await expect(state.get_by_role("grid", name="Nodes").locator("tbody tr")).to_have_count(3)
     await expect(state.get_by_role("img", name="Requests per second: node 1")).to_be_visible()
     await tab.goto(address(cluster, "events", "&live=1", node=3))
@@ -36,6 +36,7 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
     await tab.get_by_role("textbox", name="Key").fill("written")
     await tab.get_by_role("dialog").get_by_role("button", name="Produce").click()
     await expect(rows(tab).first).to_contain_text("written")
+    await expect(tab.get_by_role("link", name="Node 3 is down")).to_be_visible()
     await expect(state.get_by_text("The cluster needs help:")).to_be_visible()
     await expect(state.get_by_role("listitem").filter(has_text="start").first).to_contain_text("3")
     nodes, troubles = (state.get_by_role("grid", name=name) for name in ("Nodes", "Partitions in trouble"))
@@ -44,18 +45,20 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
 
     cluster[3].start()
     await expect(away).to_be_hidden()
-    await expect(state.get_by_text("The cluster is healthy.")).to_be_visible()
+    await expect(state.get_by_role("link", name="Healthy")).to_be_visible()
 
 
 async def test_notices_are_shown_as_text_beside_the_state_of_the_cluster(tab, cluster):
     text = "node 2 has <b>records</b> set aside"
 
     async def with_a_notice(route):
-        await route.fulfill(json=await (await route.fetch()).json() | {"notices": [text]})
+        await route.fulfill(json=await (await route.fetch()).json() | {"notices": [text], "keeping": ["<i>moves"]})
 
-    await tab.route("**/health*", with_a_notice)
-    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/cluster")
+    await tab.route("**/-/health*", with_a_notice)
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console")
     await expect(tab.locator(".verdict .warning")).to_have_text(text)
+    await expect(tab.locator(".verdict li")).to_have_text("<i>moves")
+    await expect(tab.get_by_role("link", name="1 notice")).to_be_visible()
     await tab.unroute_all(behavior="wait")
 
 
@@ -110,7 +113,11 @@ async def test_users_log_in_and_see_which_right_they_lack(tab, closed):
     await expect(rows(tab).first).to_contain_text("for alice")
     await tab.reload()
     await expect(rows(tab).first).to_contain_text("for alice")
-    await tab.get_by_role("link", name="Messages").last.click()
+    await tab.get_by_role("link", name="Overview").click()
+    await expect(tab.get_by_text("User:alice needs DESCRIBE on the cluster")).to_be_visible()
+    await expect(tab.get_by_role("grid", name="Busiest topics")).to_contain_text("opic")
+    await expect(tab.locator(".chart:visible, .health, [role=alert]")).to_have_count(0)
+    await tab.get_by_role("link", name="All topics").click()
     await tab.get_by_role("link", name="secret").click()
     await expect(tab.get_by_role("alert")).to_contain_text("User:alice needs READ on topic 'secret'")
     await tab.get_by_role("button", name="Log out").click()

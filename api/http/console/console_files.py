@@ -3,6 +3,8 @@
 They hold nothing about the cluster and need no login: what a page shows, it asks the HTTP API for, with the rights of
 its user. Scripts and styles come from these files only, and strings never become markup (`Content-Security-Policy`).
 
+All addresses are relative, so that a proxy may serve the node below a path of its own.
+
 The addresses of a page's files contain a hash of their contents, so browsers cache them, and a second visit takes one
 request. A page also preloads the modules that its scripts import, so that they are not fetched one after another.
 """
@@ -16,13 +18,15 @@ from pathlib import Path
 from typing import Final
 
 from aiohttp import web
+from yarl import URL
 
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, reply_from
 
 ASSETS: Final = Path(__file__).parent / "assets"
 PAGE: Final = "index.html"
-FIRST: Final = "messages"
+ALIASES: Final = {"": "overview", "messages": "topics", "cluster": "nodes"}
+"""Further addresses of pages, as in `main.js`."""
 FILE: Final = re.compile(r"(?:(?P<version>[0-9a-f]{16})/)?(?P<name>[\w.%-]+\.(?:css|html|js|py|svg))")
 """The address of a file, below /console; all others are those of pages."""
 LINK: Final = re.compile(r'"/console/([a-z]+)"')
@@ -30,6 +34,7 @@ LINK: Final = re.compile(r'"/console/([a-z]+)"')
 FILE_LINK: Final = re.compile(r'"/console/(?!operations)([a-z_]+\.(?:css|js|svg))"')  # the node makes the operations
 IMPORT: Final = re.compile(r'from "\./([a-z_]+\.js)"')
 LATE_IMPORT: Final = re.compile(r'import\("\./([a-z_]+\.js)"\)')
+DEPTH_MAX: Final = 32
 PRELOAD: Final = '<link rel="modulepreload" fetchpriority="low"'
 """Modules are preloaded at low priority, after the styles for which the first paint waits."""
 MEDIA_TYPES: Final = {
@@ -49,22 +54,24 @@ KEPT_HEADERS: Final = {"Cache-Control": "public, max-age=31536000, immutable"}
 
 async def get_page(request: web.Request) -> web.Response:
     """Return the page, whose script then shows what the address names; with 404 if that is nothing."""
-    name = request.match_info.get("path", FIRST)
+    path = request.match_info.get("path", "")
+    name = ALIASES.get(path, path)
     version = _version(_changed_ns())
     is_known = name in _page_names(version)
-    answer = reply_from(_page(version, name if is_known else None, has_query=bool(request.query)), request)
+    page = _page(version, name if is_known else None, _way_to_root(request), has_query=bool(request.query))
+    answer = reply_from(page, request)
     if not is_known and answer.status == 200:
         answer.set_status(404)
     return answer
 
 
-async def get_api_page(_request: web.Request) -> web.Response:
+async def get_api_page(request: web.Request) -> web.Response:
     """Redirect to the console's page about the API."""
-    return web.Response(status=302, headers={"Location": "/console/docs"})
+    return web.Response(status=302, headers={"Location": f"{_way_to_root(request)}console/docs"})
 
 
 async def get_file(request: web.Request) -> web.Response:
-    """Return a file of the console; other addresses, such as `messages`, are those of pages."""
+    """Return a file of the console; other addresses, such as `topics`, are those of pages."""
     asked = FILE.fullmatch(request.match_info["path"])
     if asked is None:
         return await get_page(request)
@@ -72,6 +79,12 @@ async def get_file(request: web.Request) -> web.Response:
     if name == PAGE or name not in _file_names(version):
         raise ApiError(404, NOT_FOUND, f"the console has no file {name[:64]!r}: open /console")
     return reply_from(_file(version, name, is_kept=asked["version"] == version), request)
+
+
+def _way_to_root(request: web.Request) -> str:
+    """Return the relative address of `/` for the browser, to which a slash at the end of the path counts too."""
+    path = URL(request.raw_path, encoded=True).raw_path
+    return "../" * min(path.count("/") - 1, DEPTH_MAX)
 
 
 def _changed_ns() -> int:
@@ -102,14 +115,14 @@ def _file(_version: str, name: str, *, is_kept: bool) -> KeptReply:
 
 
 @lru_cache(maxsize=32)
-def _page(version: str, name: str | None, *, has_query: bool) -> KeptReply:
+def _page(version: str, name: str | None, root: str, *, has_query: bool) -> KeptReply:
     """Return the page with the addresses of its files. With a query it also preloads the modules for details."""
     modules = _modules(["main.js", *([f"{name}.js"] if name else [])])
     if has_query and name:
         modules = _modules([*modules, *LATE_IMPORT.findall(_text(f"{name}.js"))])
     links = "".join(f'{PRELOAD} href="/console/{module}">\n' for module in modules)
     page = _text(PAGE).replace("</head>", f"{links}</head>")
-    page = FILE_LINK.sub(rf'"/console/{version}/\1"', page)
+    page = FILE_LINK.sub(rf'"/console/{version}/\1"', page).replace('"/console', f'"{root}console')
     return keep(page.encode(), MEDIA_TYPES[".html"], PAGE_HEADERS)
 
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+from urllib.parse import urljoin
 
 import pytest
 
@@ -9,15 +10,20 @@ from api.http.console.console_files import ASSETS
 from tests.api.http.conftest import quick
 
 TOPICS = "/v3/clusters/-/topics"
-BYTES_MAX = 200_000
+BYTES_MAX = 300_000
+FIRST_PAGE_BYTES_MAX = 120_000
 
 
 def files(*endings):
     return [path for path in sorted(ASSETS.iterdir()) if path.suffix in endings]
 
 
-def test_the_console_is_small():
-    assert BYTES_MAX > sum(path.stat().st_size for path in files(".html", ".css", ".js", ".svg"))
+async def test_the_console_is_small(api):
+    """Without compression."""
+    page, operations = await api("GET", "/console"), await api("GET", "/console/operations.js")
+    first = [await api("GET", name) for name in set(files_named_in(page, "/console"))]
+    assert FIRST_PAGE_BYTES_MAX > sum(len(answer.body) for answer in (page, *first))
+    assert BYTES_MAX > len(operations.body) + sum(path.stat().st_size for path in ASSETS.iterdir())
     assert files(".html", ".css", ".js", ".svg") == sorted(ASSETS.iterdir())
 
 
@@ -31,12 +37,17 @@ def test_no_text_becomes_markup_or_code():
     assert not re.search(r"<script>|<style|\son\w+=|\sstyle=", page)
 
 
+def test_no_script_forgets_the_path_of_a_proxy():
+    absolute = re.compile(r'["`]/console|location\.origin')
+    assert [] == [path.name for path in files(".js") if absolute.search(path.read_text())], "use addresses.js"
+
+
 def test_every_file_is_named_by_another_one_and_exists():
     page = (ASSETS / "index.html").read_text()
     named = set(re.findall(r'"/console/([a-z_.]+)"', page))
     named = {name if "." in name else f"{name}.js" for name in named}
     for path in files(".js"):
-        named |= set(re.findall(r'(?:from|import\() ?"(?:\./|/console/)([a-z_.]+)"', path.read_text()))
+        named |= set(re.findall(r'(?:from|import\() ?"\.\.?/([a-z_.]+)"', path.read_text()))
     assert {"operations.js", *(path.name for path in files(".css", ".js", ".svg"))} == named
 
 
@@ -52,8 +63,11 @@ async def test_pages_use_operations_that_exist(api):
     assert set() == names - known.keys()
 
 
-def files_named_in(page):
-    return re.findall(r'(?:href|src)="(/console/[^"]+\.(?:css|js|svg))"', page.body.decode())
+def files_named_in(page, address):
+    """As a browser resolves them."""
+    return [
+        urljoin(address, name) for name in re.findall(r'(?:href|src)="([^"]+\.(?:css|js|svg))"', page.body.decode())
+    ]
 
 
 PATHS = {
@@ -72,6 +86,9 @@ async def test_every_page_address_gives_the_page(api, path, status):
     """Also one that the console does not know: the page says so, with links."""
     answer = await api("GET", path)
     assert (status, "text/html; charset=utf-8") == (answer.status, answer.headers["Content-Type"])
+    below_a_proxy = files_named_in(answer, f"/proxy{path}")
+    assert "/proxy/console/operations.js" in below_a_proxy
+    assert all(name.startswith("/proxy/console/") for name in below_a_proxy)
     assert b"%3Cb%3E" not in answer.body
     assert b"<b>" not in answer.body
     policy = answer.headers["Content-Security-Policy"]
@@ -82,7 +99,7 @@ async def test_every_page_address_gives_the_page(api, path, status):
 @pytest.mark.parametrize("path", ["/console", "/console/messages?topic=orders", "/console/docs"])
 async def test_the_page_names_all_modules_at_once_and_browsers_keep_them(api, path):
     """None waits until another one has been read, and the next visit takes one request."""
-    named = files_named_in(await api("GET", path))
+    named = files_named_in(await api("GET", path), path)
     modules = {name.rpartition("/")[2] for name in named if name.endswith(".js")} - {"theme.js", "operations.js"}
     texts = "".join((ASSETS / module).read_text() for module in modules)
     imported = set(re.findall(r'from "\./([a-z_]+.js)"', texts))

@@ -1,21 +1,23 @@
 // Draws values over time as lines.
 
 import { drawing, element, show } from "./elements.js";
+import { time } from "./format.js";
 
 const HEIGHT = 130;
 const LEFT = 58;
 const TOP = 8;
 const BOTTOM = 18;
-const COLOURS = 6;
+export const COLOURS = 6;
+const FILLED_MAX = 2; // lines
 const HOUR_MS = 3_600_000;
 const SHORTEST_MS = 300_000;
 const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
 
 /**
- * `format(value)` gives the texts; `base` is 1024 for bytes. Returns `{root, setSeries}`: `setSeries([{name, points}],
+ * `format(value)` gives the texts; `base` is 1024 for bytes; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points}],
  * [from, to])` takes points `[ms, value]` in order; a null value is a gap.
  */
-export function createChart({ title, format, base = 1000 }) {
+export function createChart({ title, format, base = 1000, isWhole = false }) {
   const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
   const values = element("span", { class: "values" });
   const root = element("figure", { class: "chart" }, element("figcaption", {}, element("h2", {}, title), values), plot);
@@ -39,16 +41,18 @@ export function createChart({ title, format, base = 1000 }) {
     width = plot.clientWidth;
     if (!width) return;
     plot.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
-    const levels = [0, highest / 2, highest].map((value) => [
+    const levels = [0, highest / 2, highest].filter((value) => !isWhole || Number.isInteger(value)).map((value) => [
       drawing("line", { class: "grid", x1: LEFT, x2: width, y1: y(value), y2: y(value) }),
       drawing("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, format(value)),
     ]);
     const lines = series.map(({ points }, index) => {
-      const [ms, value] = points.at(-1) ?? [0, null];
+      const shown = points.filter(([ms]) => ms >= from);
+      const [ms, value] = shown.at(-1) ?? [0, null];
       return drawing(
         "g",
         { class: `colour-${index % COLOURS}` },
-        drawing("path", { class: "line", d: pathOf(points) }),
+        series.length <= FILLED_MAX && drawing("path", { class: "area", d: pathOf(shown, x, y, y(0)) }),
+        drawing("path", { class: "line", d: pathOf(shown, x, y) }),
         value !== null && drawing("circle", { cx: x(ms), cy: y(value), r: 2.5 }),
       );
     });
@@ -56,22 +60,8 @@ export function createChart({ title, format, base = 1000 }) {
   }
 
   function drawTime(ms) {
-    const text = new Date(ms).toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
+    const text = time(ms).slice(11, 16);
     return drawing("text", { x: x(ms), y: HEIGHT - 3, "text-anchor": "middle" }, text);
-  }
-
-  function pathOf(points) {
-    let isOpen = false;
-    let path = "";
-    for (const [ms, value] of points) {
-      if (value === null || ms < from) {
-        isOpen = false;
-        continue;
-      }
-      path += `${isOpen ? "L" : "M"}${x(ms).toFixed(1)} ${y(value).toFixed(1)}`;
-      isOpen = true;
-    }
-    return path;
   }
 
   function onMove(event) {
@@ -88,7 +78,7 @@ export function createChart({ title, format, base = 1000 }) {
     const texts = series.map(({ name }, index) =>
       element("span", {}, element("i", { class: `colour-${index % COLOURS}` }), name && `${name} `, element("b", {}, found[index] ? format(found[index][1]) : "–")),
     );
-    show(values, at && new Date(at).toLocaleTimeString("en-GB"), texts);
+    show(values, at && time(at).slice(11, 19), texts);
     if (ms === null) plot.setAttribute("aria-label", `${title}: ${values.textContent}`);
   }
 
@@ -120,4 +110,21 @@ function timesOf(from, to) {
   const times = [];
   for (let ms = Math.ceil((from + step / 4) / step) * step; ms < to - step / 4; ms += step) times.push(ms);
   return times;
+}
+
+/** A line without axes, for a cell of a table. */
+export function sparkline(points) {
+  const [width, height] = [80, 18];
+  const [from, to] = [points[0][0], points.at(-1)[0]];
+  const highest = Math.max(1, ...points.map(([, value]) => value ?? 0));
+  const path = pathOf(points, (ms) => ((ms - from) / (to - from || 1)) * width, (value) => height - 1 - (value / highest) * (height - 2));
+  return drawing("svg", { class: "sparkline", width, height, "aria-hidden": "true" }, drawing("path", { class: "line", d: path }));
+}
+
+/** With `floor`, each piece of the line is closed down to that height. */
+function pathOf(points, x, y, floor = null) {
+  const pieces = [[]];
+  for (const [ms, value] of points) value === null ? pieces.push([]) : pieces.at(-1).push([x(ms).toFixed(1), y(value).toFixed(1)]);
+  const close = (piece) => (floor === null ? "" : `V${floor}H${piece[0][0]}Z`);
+  return pieces.filter((piece) => piece.length).map((piece) => `M${piece.join("L")}${close(piece)}`).join("");
 }

@@ -1,9 +1,11 @@
 // The HTTP API, made from the node's own OpenAPI document: what each operation takes and answers, to be tried out here.
 
+import { HOME } from "./addresses.js";
 import { element, emptyState, pageHead, show } from "./elements.js";
 import { attempt } from "./notices.js";
+import { paragraphs, prose } from "./prose.js";
 import { fetchAsUser } from "./request.js";
-import { plainType, prose, resolve } from "./schema_text.js";
+import { plainType, resolve } from "./schema_text.js";
 import { debounce } from "./store.js";
 import { createTrial } from "./trial.js";
 
@@ -43,7 +45,7 @@ function showOperations(root, route, document) {
     none.hidden = sections.some(({ node }) => !node.hidden);
   }
 
-  const intro = element("p", { class: "muted" }, prose(document.info.description), " Make clients for any language from ", element("a", { href: DOCUMENT }, "openapi.json"), ".");
+  const intro = element("p", { class: "muted" }, prose(document.info.description), " Make clients for any language from ", element("a", { href: HOME + DOCUMENT }, "openapi.json"), ".");
   show(root, pageHead(document.info.title, search), intro, element("div", { class: "operations" }, sections.map(({ node }) => node), none));
   filter();
   const wanted = entries.find(({ operation }) => operation.operationId === route.query.get("operation"));
@@ -88,7 +90,7 @@ function contents(operation, document) {
     );
   });
   return [
-    operation.description && element("div", {}, operation.description.split("\n\n").map((part) => element("p", {}, prose(part)))),
+    operation.description && element("div", { class: "prose" }, paragraphs(operation.description)),
     createTrial(operation, document),
     element("h3", {}, "Answers"),
     answers,

@@ -74,3 +74,34 @@ export function choice(label, options, chosen, onChoose) {
   }
   return element("div", { class: "choice", role: "group", "aria-label": label }, buttons);
 }
+
+/** Links to the parts of a page, of which one is shown: `options` are `[value, text, address]`. */
+export function tabs(label, options, chosen, onChoose) {
+  const links = options.map(([value, text, href]) => element("a", { href, "aria-current": value === chosen && "page", onclick: (event) => choose(event, value) }, text));
+  function choose(event, value) {
+    if (!isPlainClick(event)) return;
+    event.preventDefault();
+    links.forEach((link) => (link === event.target ? link.setAttribute("aria-current", "page") : link.removeAttribute("aria-current")));
+    onChoose(value);
+  }
+  return element("nav", { class: "tabs", "aria-label": label }, links);
+}
+
+/** Whether a click on a link means to open it in this tab. */
+export const isPlainClick = (event) => event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
+
+/** The title of a page about one thing, after a link to the list of them. */
+export function trail(list, address, name) {
+  return [element("a", { href: address }, list), " / ", name];
+}
+
+/** A part of a page under a title; `title` may be `[text, link]`. */
+export function pane(title, ...children) {
+  const [text, link] = [title].flat();
+  return element("section", { class: "pane" }, element("div", { class: "pane-head" }, element("h2", {}, text), link), children);
+}
+
+/** The field that `/` leads to. */
+export function searchBox(label, value, oninput) {
+  return element("input", { type: "search", placeholder: label, "aria-label": label, value: value ?? "", oninput });
+}

@@ -37,3 +37,16 @@ export function keepLoaded(place, load, everyMs) {
     }
   }, everyMs);
 }
+
+/** The same for a part that a page can do without: `part` is hidden if the user may not see it, and pale while it cannot be loaded. */
+export function keepLoadedIfAllowed(part, load, everyMs) {
+  const loading = repeat(async (signal) => {
+    const error = await load(signal).then(() => null, (failure) => failure);
+    if (signal.aborted) return;
+    part.classList.toggle("is-stale", error !== null);
+    part.title = error?.message ?? "";
+    part.hidden = error?.status === 403;
+    if (part.hidden) loading.end(); // nodes log each refusal
+  }, everyMs);
+  return loading;
+}

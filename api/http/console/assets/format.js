@@ -15,7 +15,7 @@ export function bytes(value) {
   if (value === null || value === undefined) return "–";
   let unit = 0;
   for (; value >= 1024 && unit < UNITS.length - 1; unit++) value /= 1024;
-  return `${short.format(value)} ${UNITS[unit]}`;
+  return `${(unit || value < 10 ? short : whole).format(value)} ${UNITS[unit]}`;
 }
 
 /** `7 d`, `1.5 h`, `20 ms`. */
@@ -37,4 +37,9 @@ export function time(ms) {
 /** `1,204`, `0.2`: how many a second. */
 export function rate(value) {
   return value === null || value === undefined ? "–" : (value < 100 ? short : whole).format(value);
+}
+
+/** `1 record`, `1,204 records`. */
+export function counted(number, noun) {
+  return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 }

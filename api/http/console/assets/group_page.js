@@ -1,20 +1,21 @@
 // One consumer group: how far behind it is and whether it catches up, who reads what, and resets of its offsets.
 
-import { topicAddress } from "./addresses.js";
-import { createChart } from "./chart.js";
+import { pageAddress, topicAddress } from "./addresses.js";
+import { COLOURS, createChart, lastHour } from "./chart.js";
 import { confirmDeed } from "./dialog.js";
-import { badge, element, pageHead, show } from "./elements.js";
-import { keepLoaded, tiles } from "./figures.js";
-import { count, duration, rate } from "./format.js";
+import { badge, element, pageHead, show, trail } from "./elements.js";
+import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
+import { count, duration } from "./format.js";
+import { growthText, pointsOf } from "./lags.js";
 import { announce } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
 const LOAD_MS = 3000;
-const LOOKS_KEPT = 600;
+const HISTORY_MS = 10_000;
+const LOOKS_KEPT = 20;
 const TREND_MS = 30_000;
-const SPAN_MS = 120_000;
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
 
 export function typeText(group) {
@@ -29,7 +30,7 @@ export function openGroup(root, route, group) {
   const problem = element("div");
   const figures = element("div");
   const members = element("div");
-  const chart = createChart({ title: "Lag since this page was opened", format: count });
+  const chart = createChart({ title: "Lag", format: count, isWhole: true });
   const looks = []; // {at, total, lags} where lags are by topic and partition
   let lags = [];
 
@@ -37,12 +38,12 @@ export function openGroup(root, route, group) {
     label: "Lag by partition",
     empty: "The group has committed nothing, and reads nothing",
     columns: [
-      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name), order: (one) => one.topic_name },
+      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
       { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px", order: (one) => one.partition_id },
       { title: "Committed", cell: (one) => count(one.current_offset), isNumber: true, isWide: true, order: (one) => one.current_offset, hint: "The next offset that the group reads" },
       { title: "End", cell: (one) => count(one.log_end_offset), isNumber: true, isWide: true, order: (one) => one.log_end_offset },
       { title: "Lag", cell: (one) => count(one.lag), isNumber: true, order: (one) => one.lag },
-      { title: "Change/s", cell: (one) => changeText(change(one)), isNumber: true, width: "95px", order: change, hint: "Of the lag, in the last half minute" },
+      { title: "Change/s", cell: (one) => growthText(change(one)), isNumber: true, width: "95px", order: change, hint: "Of the lag, in the last half minute" },
       { title: "Read by", cell: (one) => one.client_id ?? "–", isWide: true, order: (one) => one.client_id, hint: "The member's client id" },
     ],
   });
@@ -68,10 +69,13 @@ export function openGroup(root, route, group) {
     if (looks.length > LOOKS_KEPT) looks.shift();
     showFigures(facts, total);
     table.setRows(lags);
-    const now = Date.now();
-    const from = Math.min(looks[0].at, now - SPAN_MS);
-    chart.setSeries([{ name: "", points: looks.map(({ at, total }) => [at, total]) }], [from, now]);
     show(members, readers.length > 0 && memberList(readers, lags));
+  }
+
+  async function loadHistory(signal) {
+    const { data } = await call("listKraftConsumerLags", { group, seconds: 3600, limit: COLOURS }, { signal });
+    const series = data.map((one) => ({ name: one.topic_name, points: pointsOf(one) })).sort((one, other) => (one.name < other.name ? -1 : 1));
+    chart.setSeries(series, lastHour(series));
   }
 
   function showFigures(facts, total) {
@@ -84,7 +88,7 @@ export function openGroup(root, route, group) {
       tiles([
         ["State", stateBadge(facts.state)],
         ["Lag", count(total), "Messages that the group has yet to read"],
-        ["Change/s", changeText(perSecond)],
+        ["Change/s", growthText(perSecond)],
         ["Caught up", total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
         ["Members", count(facts.members_count)],
         ["Type", typeText(facts), "The protocol of its members; a mixed group still has classic ones"],
@@ -108,9 +112,10 @@ export function openGroup(root, route, group) {
     });
     if (!isDone) return;
     announce(`${group} is deleted.`);
-    route.go("/console/groups");
+    route.go(pageAddress("groups"));
   };
-  const heading = element("span", {}, element("a", { href: "/console/groups" }, "Groups"), " / ", group);
+  const heading = trail("Groups", pageAddress("groups"), group);
+  route.setTitle(group);
   show(
     root,
     pageHead(
@@ -125,17 +130,11 @@ export function openGroup(root, route, group) {
     members,
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
-  return () => loading.end();
+  const history = keepLoadedIfAllowed(chart.root, loadHistory, HISTORY_MS);
+  return () => [loading, history].forEach((one) => one.end());
 }
 
 const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
-
-function changeText(perSecond) {
-  if (perSecond === null) return "–";
-  if (Math.abs(perSecond) < 0.05) return "steady";
-  const text = `${perSecond > 0 ? "+" : "−"}${rate(Math.abs(perSecond))}`;
-  return element("span", { class: perSecond > 0 ? "rising" : "falling" }, text);
-}
 
 function memberList(readers, lags) {
   const rows = readers.map((member) => {

@@ -1,38 +1,48 @@
 // The frame around all pages: navigation, theme, login, and which node answers.
 //
-// A page is a link in the navigation, and a module of the same name that exports `title` and `open(root, route)`: it
-// builds into `root`, and may return a function that ends what it started. `route.query` has the parameters of the
-// address; `route.keep({topic})` writes them into the address, without opening the page again. Links are plain
-// `<a href="/console/topics?topic=orders">`; `route.go` does the same as a click on one.
+// A page is a link in the navigation, and a module of the same name that exports `title` and `open(root, route, signal)`:
+// it builds into `root`, and may return a function that ends what it started; `signal` aborts when the user leaves.
+// `route.query` has the parameters of the address; `route.keep({topic})` writes them into the address, without opening
+// the page again. Links are plain `<a>` with an address of `addresses.js`; `route.go` does the same as a click on one.
 
-import { element, emptyState, show } from "./elements.js";
-import { connection, nameOf, watchNodes } from "./nodes.js";
+import { HOME, pageAddress } from "./addresses.js";
+import { connection, nameOf, watchNodes } from "./connection.js";
+import { element, emptyState, isPlainClick, show } from "./elements.js";
+import { health, showHealthIn, watchHealth } from "./health.js";
 import { notice } from "./notices.js";
 import { learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
 
-const FIRST = "messages";
+const ALIASES = new Map([["", "overview"], ["messages", "topics"], ["cluster", "nodes"]]); // as in console_files.py
 const LEARN_EVERY_MS = 30_000;
 
 const root = document.getElementById("page");
 const links = [...document.querySelectorAll("#pages a")];
-let close = null;
-let opening = 0;
+let opening = new AbortController();
 
-const nameIn = ({ pathname }) => pathname.replace(/^\/console\/?/, "") || FIRST;
+/** The page that a link or the location names; null if it leads out of the console. */
+function nameIn({ origin, pathname }) {
+  const address = `${origin}${pathname}/`;
+  if (!address.startsWith(pageAddress(""))) return null;
+  const name = address.slice(pageAddress("").length).replace(/\/+$/, "");
+  return ALIASES.get(name) ?? name;
+}
 
 const route = {
   get query() {
     return new URLSearchParams(location.search);
   },
   go,
+  setTitle(title) {
+    document.title = `${title} · Kraft`;
+  },
   keep(changes) {
     const query = this.query;
     for (const [name, value] of Object.entries(changes)) {
-      if (value === null || value === undefined || value === "") query.delete(name);
-      else query.set(name, value);
+      query.delete(name);
+      for (const one of [value ?? []].flat()) if (one !== "") query.append(name, one);
     }
-    history.replaceState(null, "", `/console/${nameIn(location)}${query.size ? `?${query}` : ""}`);
+    history.replaceState(null, "", `${pageAddress(nameIn(location))}${query.size ? `?${query}` : ""}`);
   },
 };
 
@@ -44,22 +54,24 @@ function go(address) {
 }
 
 async function openPage() {
-  const mine = ++opening;
+  opening.abort();
+  const { signal } = (opening = new AbortController());
   const name = nameIn(location);
   const link = links.find((one) => nameIn(one) === name);
   for (const one of links) one === link ? one.setAttribute("aria-current", "page") : one.removeAttribute("aria-current");
-  close?.();
-  close = null;
   if (login.get().refusal) return showLogin();
   if (!link) return showNoPage();
   try {
     const module = await import(`./${name}.js`);
-    if (mine !== opening) return;
-    document.title = `${module.title} · Kraft`;
+    if (signal.aborted) return;
+    route.setTitle(module.title);
     show(root);
     root.dataset.page = name;
-    close = module.open(root, route) ?? null;
+    const end = await module.open(root, route, signal);
+    signal.aborted ? end?.() : signal.addEventListener("abort", () => end?.());
   } catch (error) {
+    const { node } = connection.get();
+    if (node !== HOME && node !== null) return location.assign(addressAt(node)); // it has the files that are missing
     show(root, notice("bad", element("span", {}, `This page cannot be shown: ${error.message}`)));
     throw error;
   }
@@ -67,7 +79,7 @@ async function openPage() {
 
 function showNoPage() {
   document.title = "No such page · Kraft";
-  const pages = links.map(({ pathname, textContent }) => element("a", { class: "button", href: pathname }, textContent));
+  const pages = links.map(({ href, textContent }) => element("a", { class: "button", href }, textContent));
   show(root, emptyState("There is no such page", `The console has nothing at ${decodedPath()}. It has these pages:`, element("div", { class: "toolbar" }, pages)));
 }
 
@@ -125,6 +137,7 @@ function showLogin() {
 }
 
 let learning = null;
+let watching = null;
 let shownRefusal = login.get().refusal;
 login.subscribe(({ user, refusal }) => {
   const dark = () => matchMedia("(prefers-color-scheme: dark)").matches;
@@ -141,16 +154,27 @@ login.subscribe(({ user, refusal }) => {
   if (refusal === shownRefusal) return;
   shownRefusal = refusal;
   learning?.now();
+  watchAsUser();
   openPage();
 });
 
+/** Each user may see other things. */
+function watchAsUser() {
+  watching?.end();
+  health.set(null);
+  watching = login.get().refusal ? null : watchHealth();
+}
+
 // -- nodes ----------------------------------------------------------------------------------------------------------
+
+/** This page at another node. */
+const addressAt = (node) => node + location.href.slice(HOME.length);
 
 connection.subscribe(({ home, node }) => {
   const line = document.getElementById("connection");
   if (node === home) return show(line);
   if (node === null) return show(line, notice("bad", "No node of the cluster answers. The page goes on as soon as one does."));
-  const there = element("a", { href: node + location.pathname + location.search }, nameOf(node));
+  const there = element("a", { href: addressAt(node) }, nameOf(node));
   show(line, notice("warning", element("span", {}, `${nameOf(home)} does not answer. This page goes on with `, there, ".")));
 });
 
@@ -158,9 +182,8 @@ connection.subscribe(({ home, node }) => {
 
 document.addEventListener("click", (event) => {
   const link = event.target.closest("a[href]");
-  const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
-  if (!link || !isPlain || event.defaultPrevented || link.target || link.hasAttribute("download")) return;
-  if (link.origin !== location.origin || !links.some((one) => nameIn(one) === nameIn(link))) return;
+  if (!link || !isPlainClick(event) || event.defaultPrevented || link.target || link.hasAttribute("download")) return;
+  if (!links.some((one) => nameIn(one) === nameIn(link))) return;
   event.preventDefault();
   go(link.href);
 });
@@ -183,13 +206,18 @@ function goToList(event) {
   list.dispatchEvent(new KeyboardEvent("keydown", { key: "Home" }));
 }
 
-addEventListener("popstate", openPage);
-/** Takes the other pages from the node while it is there. */
+/** Takes the other pages from the node while it is there, once a user has touched this one. */
 function takeAll() {
+  if (connection.get().node !== HOME) return;
   const pages = links.map((link) => import(`./${nameIn(link)}.js`));
-  Promise.all([...pages, import("./topic_messages.js")]).catch(() => null);
+  Promise.all([...pages, import("./topic_page.js")]).catch(() => null);
 }
 
-openPage().finally(() => (window.requestIdleCallback ?? setTimeout)(takeAll));
+for (const name of ["pointermove", "pointerdown", "keydown"]) addEventListener(name, takeAll, { once: true });
+for (const link of document.querySelectorAll("[href]")) link.href = link.href; // they are relative to the first address
+addEventListener("popstate", openPage);
+showHealthIn(document.getElementById("health"));
+watchAsUser();
+openPage();
 learning = repeat((signal) => learnNodes(signal).catch(() => null), LEARN_EVERY_MS);
 watchNodes();

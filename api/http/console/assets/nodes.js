@@ -1,64 +1,136 @@
-// Which node the page talks to: its own, and while that one does not answer, another one of the cluster.
+// The nodes: version, role, disks and traffic of all of them, or the one that the address names with its settings.
 
-import { createStore, repeat } from "./store.js";
+import { nodeAddress, pageAddress } from "./addresses.js";
+import { createChart, lastHour } from "./chart.js";
+import { badge, element, pageHead, pane, show, trail } from "./elements.js";
+import { keepLoaded, keepLoadedIfAllowed, meter, tiles } from "./figures.js";
+import { bytes, count, rate } from "./format.js";
+import { createTroubles, health, verdictOf } from "./health.js";
+import { call, RequestError } from "./request.js";
+import { createNodeSettings } from "./settings.js";
+import { createTable } from "./table.js";
+import { createTraffic } from "./traffic.js";
 
-const HOME = location.origin;
-const ASK_EVERY_MS = 5000;
-const ANSWER_MS = 3000;
+export const title = "Nodes";
 
-/** `node`: the origin that requests go to, or null while no node answers. `home`: the one that served this page. */
-export const connection = createStore({ home: HOME, node: HOME });
+const LOAD_MS = 5000;
+const CHARTS = [
+  ["records_in_per_s", { title: "Messages written per second", format: rate }],
+  ["requests_per_s", { title: "Requests per second", format: rate }],
+  ["bytes_in_per_s", { title: "Written per second", format: bytes, base: 1024 }],
+  ["bytes_out_per_s", { title: "Read per second", format: bytes, base: 1024 }],
+];
 
-let others = [];
-let search = null;
-
-/** Takes the addresses that the API lists; a page that came over TLS uses no others. */
-export function knowNodes(origins) {
-  others = origins.filter((one) => loopback(one) !== loopback(HOME) && (location.protocol === "http:" || one.startsWith("https:")));
+export function open(root, route) {
+  const node = route.query.get("node");
+  return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-export const knownNodes = () => others;
-
-/** `http://127.0.0.1:8082` as people call it. */
-export function nameOf(origin) {
-  return origin.replace(/^https?:\/\//, "");
+/** The brokers, each with `role`, `version` and `directories`. */
+async function readNodes(signal) {
+  const ask = (operation) => call(operation, {}, { signal });
+  const [brokers, quorum, disks, versions] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions")]);
+  return brokers.data.map((broker) => {
+    const isIt = (one) => one.broker_id === broker.broker_id;
+    const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
+    const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "broker";
+    const directories = disks.data.find(isIt)?.log_directories;
+    return { ...broker, role, directories, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
+  });
 }
 
-/** Finds a node that answers, after one did not; null if there is none. All callers share one search. */
-export function findNode() {
-  search ??= look().finally(() => (search = null));
-  return search;
+function openList(root, route) {
+  const problem = element("div");
+  const verdict = element("div", { class: "verdict" });
+  const troubles = createTroubles();
+  const table = createTable({
+    label: "Nodes",
+    onOpen: (one) => route.go(nodeAddress(one.broker_id)),
+    columns: [
+      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(170px, 40vw)" },
+      { title: "Role", cell: (one) => one.role, order: (one) => one.role, width: "min(100px, 22vw)", hint: "Every node is a broker. Voters elect one of them as the controller" },
+      { title: "Version", cell: (one) => one.version, isWide: true, width: "95px", order: (one) => one.version },
+      { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
+      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "Partitions whose writes it takes" },
+      { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
+      { title: "Behind", cell: behindCell, isNumber: true, isWide: true, width: "75px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
+      { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(210px, 30vw)", hint: "Space used, over all log directories" },
+    ],
+  });
+  const charts = createCharts(() => true);
+  show(root, pageHead(title), problem, verdict, element("div", { class: "pane" }, table.root), troubles.root, charts.root);
+  const loading = keepLoaded(problem, async (signal) => table.setRows(await readNodes(signal)), LOAD_MS);
+  const unsubscribe = health.subscribe((state) => {
+    if (state === null || state.error) return;
+    show(verdict, verdictOf(state));
+    troubles.showState(state);
+  });
+  return () => [loading.end, charts.end, unsubscribe].forEach((end) => end());
 }
 
-async function look() {
-  const { node } = connection.get();
-  const preferred = [...new Set([HOME, node ?? HOME])];
-  const asked = new Map([...new Set([...preferred, ...others])].map((one) => [one, isAlive(one)]));
-  let found = null;
-  for (const one of preferred) if (found === null && (await asked.get(one))) found = one;
-  found ??= await Promise.any([...asked].map(([one, answer]) => answer.then((alive) => alive ? one : Promise.reject()))).catch(() => null);
-  if (found !== node) connection.set({ home: HOME, node: found });
-  return found;
-}
+function openNode(root, route, id) {
+  const problem = element("div");
+  const figures = element("div");
+  const addresses = element("dl", { class: "facts" });
+  const disks = createTable({
+    label: "Disks",
+    empty: "The node does not answer",
+    columns: [
+      { title: "Log directory", cell: (one) => element("code", { title: one.path }, one.path) },
+      { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px" },
+      { title: "Records", cell: (one) => bytes(one.size_bytes), isNumber: true, isWide: true, width: "110px" },
+      { title: "File system", cell: (one) => bytes(one.total_bytes), isNumber: true, isWide: true, width: "110px" },
+      { title: "Space", cell: (one) => diskCell([one]), width: "min(210px, 30vw)" },
+    ],
+  });
 
-async function isAlive(origin) {
-  try {
-    return (await fetch(`${origin}/healthz`, { signal: AbortSignal.timeout(ANSWER_MS), cache: "no-store" })).ok;
-  } catch {
-    return false;
+  async function load(signal) {
+    const node = (await readNodes(signal)).find((one) => String(one.broker_id) === id);
+    if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
+    const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
+    show(figures, tiles([...facts, ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Behind", behindCell(node), "Replicas that are not in sync"]]));
+    const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
+    show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
+    disks.setRows(node.directories ?? []);
   }
+
+  const charts = createCharts((series) => String(series.id) === id);
+  const settings = createNodeSettings(id);
+  route.setTitle(`Node ${id}`);
+  show(root, pageHead(trail(title, pageAddress("nodes"), `node ${id}`)), problem, figures, addresses, pane("Disks", disks.root), charts.root, pane("Settings", settings.root));
+  const loading = keepLoaded(problem, load, LOAD_MS);
+  return () => [loading, charts, settings].forEach((one) => one.end());
 }
 
-/** Notices that the node is away also while nothing is asked, and returns to the page's own node. */
-export function watchNodes() {
-  return repeat(findNodeIfAway, ASK_EVERY_MS);
+function createCharts(isShown) {
+  const traffic = createTraffic();
+  const charts = CHARTS.map(([name, options]) => [name, createChart(options)]);
+  const root = element("div", { class: "pair" }, charts.map(([, chart]) => chart.root));
+
+  async function load(signal) {
+    await traffic.load(signal);
+    for (const [name, chart] of charts) {
+      const series = traffic.byNode(name).filter(isShown);
+      chart.setSeries(series, lastHour(series));
+    }
+  }
+
+  return { root, end: keepLoadedIfAllowed(root, load, LOAD_MS).end };
 }
 
-async function findNodeIfAway() {
-  const { node } = connection.get();
-  if (node !== HOME || !(await isAlive(node))) await findNode();
+function stateBadge(node) {
+  return node.is_fenced ? badge("down", "bad") : node.is_draining ? badge("stopping", "warning") : badge("in service", "good");
 }
 
-function loopback(origin) {
-  return origin.replace("//localhost:", "//127.0.0.1:");
+function behindCell({ out_of_sync_replicas_count: behind }) {
+  return element("span", { class: behind > 0 && "warning-text" }, count(behind));
+}
+
+function diskCell(directories) {
+  if (!directories) return "–";
+  const failed = directories.filter((one) => one.is_offline);
+  if (failed.length) return badge(`${failed.map((one) => one.path).join(", ")} failed`, "bad");
+  const known = directories.filter((one) => one.total_bytes !== null && one.usable_bytes !== null);
+  const sum = (name) => known.reduce((all, one) => all + one[name], 0);
+  return known.length ? meter(1 - sum("usable_bytes") / sum("total_bytes"), `${bytes(sum("usable_bytes"))} free`) : "–";
 }

@@ -1,6 +1,8 @@
 // Saves records as lines of JSON, in the format of `kraft consume --format ndjson`.
 
+import { HOME } from "./addresses.js";
 import { copyButton } from "./clipboard.js";
+import { knownNodes } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
 import { count } from "./format.js";
@@ -45,14 +47,15 @@ function lineOf(topic, { partition_id, offset, timestamp, key, value, headers })
 function consumeCommand(topic, { partition }) {
   const user = login.get().user;
   const options = [partition === null ? "" : ` -p ${partition}`, user === null ? "" : ` --user ${quoted(user)}`].join("");
-  return `kraft consume ${topic} --from-beginning${options} -b ${location.origin} --format ndjson > ${topic}.jsonl`;
+  const server = new URL(HOME).pathname === "/" ? HOME : (knownNodes()[0] ?? "NODE"); // the command takes no path of a proxy
+  return `kraft consume ${topic} --from-beginning${options} -b ${server} --format ndjson > ${topic}.jsonl`;
 }
 
 function searchCommand(topic, { partition, ...query }) {
   const parameters = { topic, offset: "earliest", timeout: 0, ...filterOf(query) };
   const address = partition === null ? addressOf("streamRecords", parameters) : addressOf("streamPartitionRecords", { ...parameters, partition });
   const user = login.get().user;
-  return `curl -N${user === null ? "" : ` -u ${quoted(user)}`} ${quoted(location.origin + address)} -H 'Accept: application/x-ndjson'`;
+  return `curl -N${user === null ? "" : ` -u ${quoted(user)}`} ${quoted(HOME + address)} -H 'Accept: application/x-ndjson'`;
 }
 
 function quoted(text) {

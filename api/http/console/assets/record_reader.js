@@ -3,7 +3,7 @@
 // Positions are the next offset of each partition, in the order of `partitions`. A stream that breaks goes on at its
 // position, at another node if need be, so that it lacks and repeats nothing.
 
-import { findNode } from "./nodes.js";
+import { findNode } from "./connection.js";
 import { call, RequestError, stream } from "./request.js";
 
 const PAGE_RECORDS = 200;
@@ -16,7 +16,7 @@ const LISTED = { format: "decoded", max_value_bytes: VALUE_BYTES };
 const WINDOW_RECORDS = 2000;
 const WINDOW_GROWTH = 10;
 const PAUSE_MS = 500;
-const PASSING = [0, 429, 503]; // no node, a busy one, no leader: a stream tries again
+const PASSING = [0, 429, 502, 503, 504]; // no node, a busy one, no leader, a proxy without a node: a stream tries again
 
 /** `{id, start, end, bytes}` of the committed records of each partition, or of one; a partition without a leader has no `end`. */
 export async function findPartitions(topic, only, signal) {

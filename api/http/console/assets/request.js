@@ -1,12 +1,13 @@
 // Requests to the HTTP API, with the user's login. A read goes on at another node if its own one is away.
 
-import { connection, findNode, knowNodes, knownNodes } from "./nodes.js";
-import { OPERATIONS } from "/console/operations.js"; // made by the node
+import { HOME } from "./addresses.js";
+import { connection, findNode, knowNodes, knownNodes } from "./connection.js";
+import { OPERATIONS } from "../operations.js"; // made by the node
 import { createStore } from "./store.js";
 
-const LOGIN = "kraft.login";
+const LOGIN = `kraft.login ${HOME}`; // a proxy may have other clusters below other paths
 const ANSWER_MS = 60_000;
-const ELECTION_MS = 10_000; // a read waits so long for a new leader
+const ELECTION_MS = 10_000; // a read waits so long for a new leader, or for a proxy to choose another node
 const PAUSE_MS = 500;
 const WORK_MS = 10;
 
@@ -89,7 +90,7 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
     try {
       return await checked(await fetch(node + address, options));
     } catch (error) {
-      if (mayRepeat && error.status === 503 && performance.now() < patientUntil) {
+      if (mayRepeat && [502, 503].includes(error.status) && performance.now() < patientUntil) {
         await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
         tries++;
         continue;
@@ -109,7 +110,7 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
 
 /** Sends what the caller made itself, with the user's login, and returns whatever answer comes. */
 export async function fetchAsUser(address, options = {}) {
-  const node = connection.get().node ?? (await findNode()) ?? "";
+  const node = connection.get().node ?? (await findNode()) ?? HOME;
   return fetch(node + address, { ...options, headers: { ...loginHeaders(login.get().authorization), ...options.headers } });
 }
 

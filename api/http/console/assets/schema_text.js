@@ -1,13 +1,6 @@
 // JSON schemas as types that people read: `{ topic_name: string, partitions_count?: integer }`.
 
-import { element } from "./elements.js";
-
 const DEPTH_MAX = 6;
-
-/** Text in which `code` stands between backticks. */
-export function prose(text) {
-  return (text ?? "").split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
-}
 
 /** Follows a `$ref` of the document. */
 export function resolve(value, document) {

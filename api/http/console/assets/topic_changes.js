@@ -83,14 +83,14 @@ export function trimPartition(topic, partition) {
   });
 }
 
-export function emptyTopic(topic, partitions) {
+export function emptyTopic(topic) {
   return confirmDeed({
     title: `Delete all records of ${topic}`,
     text: "The topic, its settings and its offsets stay. The records cannot be restored.",
     action: "Delete all records",
     nameToType: topic,
     submit: async () => {
-      const waiting = partitions.map((one) => one.partition_id);
+      const waiting = (await call("listKafkaPartitions", { topic })).data.map((one) => one.partition_id);
       const trim = async () => {
         while (waiting.length) await call("trimKafkaPartition", { topic, partition: waiting.pop() }, { body: { before_offset: null } });
       };

@@ -1,6 +1,6 @@
 // The records of one topic: browse them, follow them, search them, write one.
 
-import { element, pageHead, show } from "./elements.js";
+import { element, show } from "./elements.js";
 import { count } from "./format.js";
 import { announce, attempt, errorNotice } from "./notices.js";
 import { produce } from "./produce_form.js";
@@ -11,7 +11,14 @@ import { findPartitions, isCut, readRecord } from "./record_reader.js";
 import { readingFor } from "./record_reading.js";
 import { createRecordView } from "./record_view.js";
 
-export async function openTopic(root, route, topic, signal) {
+export function createMessagesTab({ topic, route }) {
+  const ending = new AbortController();
+  const root = element("div", { class: "tab" });
+  attempt(root, () => openMessages(root, route, topic, ending.signal));
+  return { root, end: () => ending.abort() };
+}
+
+async function openMessages(root, route, topic, signal) {
   const partitions = await findPartitions(topic, null, signal);
   const query = readQuery(route.query);
   if (!partitions.some((one) => one.id === query.partition)) query.partition = null;
@@ -20,9 +27,9 @@ export async function openTopic(root, route, topic, signal) {
   const reading = createReading(topic, query, list, signal);
   const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) }, "Live");
   const save = element("button", { type: "button", onclick: () => openExport(topic, query, list.records(), signal) }, "Export");
-  const head = pageHead(topic, live, save, element("button", { type: "button", class: "primary", onclick: () => write(null) }, "Produce"));
-  head.querySelector("h1").prepend(element("a", { href: "/console/messages" }, "Messages"), " / ");
-  show(root, head, createQueryBar(partitions, query, change), reading.problem, place, reading.status);
+  const bar = createQueryBar(partitions, query, change);
+  bar.append(element("div", { class: "actions" }, live, save, element("button", { type: "button", class: "primary", onclick: () => write(null) }, "Produce")));
+  show(root, bar, reading.problem, place, reading.status);
 
   function change(next) {
     Object.assign(query, next);

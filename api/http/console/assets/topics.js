@@ -1,14 +1,13 @@
 // All topics, or the one that the address names.
 
 import { topicAddress } from "./addresses.js";
-import { badge, element, pageHead, show } from "./elements.js";
+import { badge, element, pageHead, searchBox, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
-import { bytes, count, duration, rate } from "./format.js";
+import { bytes, count, counted, duration, rate } from "./format.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 import { createTopic } from "./topic_changes.js";
-import { openTopic } from "./topic_page.js";
 
 export const title = "Topics";
 
@@ -16,9 +15,11 @@ const SUMMARIES_MS = 15_000;
 const RATES_MS = 5000;
 const TOPICS_MAX = 10_000;
 
-export function open(root, route) {
+export async function open(root, route, signal) {
   const topic = route.query.get("topic");
-  return topic === null ? openList(root, route) : openTopic(root, route, topic);
+  if (!topic) return openList(root, route);
+  const { openTopic } = await import("./topic_page.js");
+  return signal.aborted ? null : openTopic(root, route, topic);
 }
 
 function openList(root, route) {
@@ -27,16 +28,11 @@ function openList(root, route) {
   const rateOf = (topic) => (rates && topic.size_bytes !== null ? (rates.get(topic.topic_name) ?? 0) : null); // no size: a leader is silent
   const problem = element("div");
   const total = element("small", { role: "status" });
-  const search = element("input", {
-    type: "search",
-    placeholder: "Search topics",
-    "aria-label": "Search topics",
-    value: route.query.get("search") ?? "",
-    oninput: debounce(showRows, 60),
-  });
+  const search = searchBox("Search topics", route.query.get("search"), debounce(() => search.isConnected && showRows(), 60));
+  const withInternal = element("input", { type: "checkbox", checked: route.query.has("internal"), onchange: showRows });
   const table = createTable({
     label: "Topics",
-    empty: "No topic",
+    empty: "No topic to show",
     onOpen: ({ topic_name }) => route.go(topicAddress(topic_name)),
     columns: [
       { title: "Topic", cell: nameCell, order: (topic) => topic.topic_name },
@@ -50,10 +46,10 @@ function openList(root, route) {
 
   function showRows() {
     const wanted = search.value.trim().toLowerCase();
-    const sorted = [...topics.values()].sort((one, other) => one.is_internal - other.is_internal); // else by name
+    const sorted = [...topics.values()].filter((topic) => withInternal.checked || !topic.is_internal).sort((one, other) => one.is_internal - other.is_internal); // else by name
     const rows = sorted.filter((topic) => topic.topic_name.toLowerCase().includes(wanted));
-    route.keep({ search: search.value });
-    show(total, wanted ? `${count(rows.length)} of ${count(topics.size)}` : count(topics.size));
+    route.keep({ search: search.value, internal: withInternal.checked ? 1 : null });
+    show(total, wanted ? `${count(rows.length)} of ${count(sorted.length)}` : counted(sorted.length, "topic"));
     table.setRows(rows);
   }
 
@@ -74,7 +70,8 @@ function openList(root, route) {
     const name = await createTopic();
     if (name) route.go(topicAddress(name));
   };
-  show(root, pageHead(title, total, search, element("button", { type: "button", class: "primary", onclick: create }, "Create topic")), problem, table.root);
+  show(root, pageHead(title, total, element("label", { class: "check" }, withInternal, "Internal topics"), search, element("button", { type: "button", class: "primary", onclick: create }, "Create topic")), problem, table.root);
+  if (matchMedia("(hover)").matches) search.focus(); // not where it would bring up a keyboard
   const loading = [keepLoaded(problem, loadSummaries, SUMMARIES_MS), keepLoaded(element("div"), loadRates, RATES_MS)];
   return () => loading.forEach((one) => one.end());
 }

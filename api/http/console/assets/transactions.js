@@ -1,5 +1,6 @@
 // Transactional ids, or the one that the address names, and the transactions that hang.
 
+import { pageAddress } from "./addresses.js";
 import { confirmDeed } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
@@ -15,7 +16,7 @@ const EVERY_MS = 5000;
 const HANGING_SHOWN = 3;
 const KINDS = { Ongoing: "good", PrepareCommit: "warning", PrepareAbort: "warning" };
 
-const addressOf = (one) => `/console/transactions?${new URLSearchParams({ id: one.transactional_id })}`;
+const addressOf = (one) => pageAddress("transactions", { id: one.transactional_id });
 const linkTo = (one) => element("a", { href: addressOf(one) }, one.transactional_id);
 const stateBadge = ({ state }) => badge(state, KINDS[state]);
 const partitionName = (one) => `${one.topic_name}-${one.partition_id}`;

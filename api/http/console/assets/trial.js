@@ -1,9 +1,11 @@
 // A form that sends one operation of the API and shows the answer, and the same as a `curl` command.
 
+import { HOME } from "./addresses.js";
 import { element, field, select, show } from "./elements.js";
 import { attempt } from "./notices.js";
+import { prose } from "./prose.js";
 import { fetchAsUser } from "./request.js";
-import { plainType, prose, resolve, sampleOf } from "./schema_text.js";
+import { plainType, resolve, sampleOf } from "./schema_text.js";
 
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
@@ -34,7 +36,7 @@ export function createTrial(operation, document) {
     const parts = [
       "curl -s",
       !(options.method === "GET" || (options.method === "POST" && body)) && `-X ${options.method}`,
-      quoted(location.origin + address),
+      quoted(HOME + address),
       ...headers.map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
       body && `-d ${quoted(compact(body.value))}`,
     ];

@@ -1,0 +1,98 @@
+// The health of the cluster: in a few words for the header of every page, and with its reasons for the overview.
+
+import { pageAddress, topicAddress } from "./addresses.js";
+import { badge, element, pane, show } from "./elements.js";
+import { count, counted } from "./format.js";
+import { notice } from "./notices.js";
+import { call } from "./request.js";
+import { createStore, repeat } from "./store.js";
+import { createTable } from "./table.js";
+
+const HEALTH_MS = 4000;
+const NAMED_MAX = 100;
+const TROUBLES = [
+  ["leaderless", "no leader", "bad"],
+  ["under_min_isr", "below min ISR", "bad"],
+  ["under_replicated", "under-replicated", "warning"],
+  ["reassigning", "moving", ""],
+];
+
+/** The answer of `getKraftHealth`, or `{error}`; null until there is one. */
+export const health = createStore(null);
+
+/** Keeps `health` up to date, as `repeat` does. It ends if the user lacks the right, since nodes log each refusal. */
+export function watchHealth() {
+  const watching = repeat(async (signal) => {
+    const found = await call("getKraftHealth", { limit: NAMED_MAX }, { signal }).catch((error) => ({ error }));
+    if (signal.aborted) return;
+    if (found.error?.status === 403 || found.error?.name === "AbortError") watching.end();
+    health.set(found);
+  }, HEALTH_MS);
+  return watching;
+}
+
+/** `[kind, text]`: the worst that is wrong, in a few words; null if the user may not know. */
+function summaryOf(state) {
+  if (state === null || state.error?.status === 403 || state.error?.name === "AbortError") return null;
+  if (state.error) return ["warning", "Health unknown"];
+  const down = state.fenced_brokers;
+  const troubles = [
+    down.length > 0 && (down.length === 1 ? `Node ${down[0]} is down` : `${down.length} nodes are down`),
+    state.leaderless_partitions_count > 0 && `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
+  ].filter(Boolean);
+  if (!state.healthy) return ["bad", troubles.join(", ") || "Needs help"];
+  return state.notices?.length ? ["warning", counted(state.notices.length, "notice")] : ["good", "Healthy"];
+}
+
+/** Shows the health in the header. */
+export function showHealthIn(place) {
+  let shown;
+  health.subscribe((state) => {
+    const [kind, text] = summaryOf(state) ?? [];
+    if (text === shown) return; // screen readers announce each change
+    shown = text;
+    show(place, text && element("a", { class: `health ${kind}`, href: pageAddress("overview"), title: text }, element("span", {}, text)));
+  });
+}
+
+/** The reasons, with what helps; nothing if all is well. Nodes of older releases send no `notices` or `keeping`. */
+export function verdictOf(state) {
+  const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, text)));
+  return [
+    !state.healthy && notice("bad", element("div", {}, element("b", {}, "The cluster needs help:"), list(state.reasons))),
+    (state.notices ?? []).map((text) => notice("warning", text)),
+    state.keeping?.length > 0 && notice("", element("div", {}, element("b", {}, "The cluster works on this by itself:"), list(state.keeping))),
+  ];
+}
+
+/** The table of partitions in trouble, hidden while there are none. Returns `{root, showState}`. */
+export function createTroubles() {
+  const table = createTable({
+    label: "Partitions in trouble",
+    columns: [
+      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "partitions") }, one.topic_name), order: (one) => one.topic_name },
+      { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "90px", order: (one) => one.partition_id },
+      { title: "State", cell: (one) => badge(one.text, one.kind), width: "150px", order: (one) => one.text },
+    ],
+  });
+  const more = element("small");
+  const root = pane("Partitions in trouble", table.root, more);
+  root.classList.add("is-low");
+  root.hidden = true;
+
+  function showState(state) {
+    const worst = new Map();
+    for (const [name, text, kind] of TROUBLES) {
+      for (const one of state[`${name}_partitions`]) {
+        const key = `${one.topic_name}/${one.partition_id}`;
+        if (!worst.has(key)) worst.set(key, { ...one, text, kind });
+      }
+    }
+    const isCut = TROUBLES.some(([name]) => state[`${name}_partitions_count`] > NAMED_MAX);
+    show(more, isCut && `These are the first ${NAMED_MAX} of each state; kraft partition list has all.`);
+    root.hidden = worst.size === 0;
+    table.setRows([...worst.values()].sort((one, other) => one.topic_name.startsWith("__") - other.topic_name.startsWith("__")));
+  }
+
+  return { root, showState };
+}

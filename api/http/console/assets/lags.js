@@ -1,0 +1,50 @@
+// Lags as `listKraftConsumerLags` has them: their lines in charts, and whether they grow.
+
+import { groupAddress, topicAddress } from "./addresses.js";
+import { sparkline } from "./chart.js";
+import { element } from "./elements.js";
+import { count, rate } from "./format.js";
+import { notice } from "./notices.js";
+
+const TREND_MS = 120_000;
+const STEADY = 0.05;
+const TREND_MIN_MS = 10_000;
+
+/** The samples and the current lag, as points of a chart. */
+export function pointsOf({ samples, lag }, now = Date.now()) {
+  return [...samples.map((one) => [one.timestamp, one.lag]), [Math.max(now, samples.at(-1)?.timestamp ?? 0), lag]];
+}
+
+/** By how many records a second the lag grew in about the last two minutes; null if that is not known. */
+export function growthOf(one) {
+  const points = pointsOf(one);
+  const [now, lag] = points.pop();
+  const [then, before] = points.findLast(([at]) => at <= now - TREND_MS) ?? points[0] ?? [now, null];
+  return lag === null || before === null || now - then < TREND_MIN_MS ? null : ((lag - before) * 1000) / (now - then);
+}
+
+/** Whether the lag grew with each sample of the last two minutes. That of a group that keeps up goes up and down with its commits. */
+export function isFallingBehind(one) {
+  const earlier = one.samples.filter(({ timestamp }) => timestamp > Date.now() - TREND_MS).slice(0, -1);
+  return growthOf(one) >= STEADY && earlier.length > 0 && earlier.every(({ lag }, index) => lag < (earlier[index + 1] ?? one).lag);
+}
+
+export function growthText(perSecond, isAlarming = true) {
+  if (perSecond === null) return "–";
+  if (Math.abs(perSecond) < STEADY) return "steady";
+  const text = `${perSecond > 0 ? "+" : "−"}${rate(Math.abs(perSecond))}`;
+  return element("span", { class: perSecond < 0 ? "falling" : isAlarming && "rising" }, text);
+}
+
+export function missingGroups({ is_complete }) {
+  return !is_complete && notice("warning", "Groups may be missing here: one of their coordinators does not answer.");
+}
+
+/** Columns for tables of lags. */
+export const LAG_COLUMNS = {
+  group: { title: "Group", cell: (one) => element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id), order: (one) => one.consumer_group_id },
+  topic: { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
+  line: { title: "", cell: (one) => sparkline(pointsOf(one)), width: "100px", isWide: true },
+  lag: { title: "Lag", cell: (one) => count(one.lag), isNumber: true, width: "100px", order: (one) => one.lag, hint: "Messages that the group has yet to read" },
+  growth: { title: "Change/s", cell: (one) => growthText(growthOf(one), isFallingBehind(one)), isNumber: true, width: "85px", order: growthOf, hint: "Of the lag, in the last two minutes" },
+};

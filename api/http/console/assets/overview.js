@@ -1,0 +1,142 @@
+// The first page: whether the cluster is healthy, how busy it is, with which topics, and which groups fall behind.
+
+import { HOME, pageAddress, topicAddress } from "./addresses.js";
+import { createChart, lastHour } from "./chart.js";
+import { element, pageHead, pane, show } from "./elements.js";
+import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
+import { bytes, count, rate } from "./format.js";
+import { createTroubles, health, verdictOf } from "./health.js";
+import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { errorNotice, notice } from "./notices.js";
+import { call } from "./request.js";
+import { createTable } from "./table.js";
+import { createTraffic } from "./traffic.js";
+
+export const title = "Overview";
+
+const RATES_MS = 5000;
+const LAGS_MS = 10_000;
+const CLUSTER_MS = 60_000;
+const ROWS = 7;
+const LAGS_ASKED = 50;
+
+export function open(root) {
+  const verdict = element("div", { class: "verdict" });
+  const figures = element("div");
+  const troubles = createTroubles();
+  let rates = null;
+
+  function showFigures() {
+    const state = health.get();
+    if (!state || state.error) return show(figures);
+    const alarm = (number, kind) => element("span", { class: number > 0 && `${kind}-text` }, count(number));
+    const nodes = `${state.brokers_count - state.fenced_brokers.length} of ${state.brokers_count}`;
+    show(
+      figures,
+      tiles([
+        ["Nodes", element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes), "In service"],
+        ["Topics", element("a", { href: pageAddress("topics") }, count(state.topics_count)), "With the internal ones"],
+        ["Partitions", count(state.partitions_count)],
+        ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "They can neither be written nor read"],
+        ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "They refuse writes with acks=all"],
+        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is down or behind"],
+        ["Messages/s", rate(rates), "Written to all topics"],
+      ]),
+    );
+  }
+
+  function showHealth(state) {
+    showFigures();
+    if (state === null) return;
+    if (state.error) return show(verdict, state.error.status === 403 ? notice("", `Health and traffic are not shown: ${state.error.message}.`) : errorNotice(state.error));
+    const isWell = state.healthy && notice("good", element("span", {}, element("b", {}, "The cluster is healthy. "), "Every partition has a leader, and all replicas are in sync."));
+    show(verdict, isWell, verdictOf(state));
+    troubles.showState(state);
+  }
+
+  const traffic = createTrafficCharts((now) => {
+    rates = now;
+    showFigures();
+  });
+  const parts = [traffic, createBusiestTopics(), createLaggingGroups(), createAddresses()];
+  const [, topics, groups, addresses] = parts.map((one) => one.root);
+  show(root, pageHead(title), verdict, figures, traffic.root, element("div", { class: "pair" }, topics, groups), troubles.root, addresses);
+  const unsubscribe = health.subscribe(showHealth);
+  return () => {
+    unsubscribe();
+    parts.forEach((one) => one.end());
+  };
+}
+
+// Each part loads by itself, and returns `{root, end}`.
+
+function createTrafficCharts(onRate) {
+  const traffic = createTraffic();
+  const messages = createChart({ title: "Messages written per second", format: rate });
+  const volume = createChart({ title: "Bytes per second", format: bytes, base: 1024 });
+  const root = element("div", { class: "pair" }, messages.root, volume.root);
+
+  async function load(signal) {
+    await traffic.load(signal);
+    const written = [{ name: "", points: traffic.total("records_in_per_s") }];
+    messages.setSeries(written, lastHour(written));
+    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written));
+    onRate(written[0].points.at(-1)?.[1]);
+  }
+
+  return { root, end: keepLoadedIfAllowed(root, load, RATES_MS).end };
+}
+
+function createBusiestTopics() {
+  const problem = element("div");
+  const table = createTable({
+    label: "Busiest topics",
+    empty: "No topic is written or read now",
+    columns: [
+      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name) },
+      { title: "Messages/s", cell: (one) => rate(one.records_in_per_s), isNumber: true, width: "100px", hint: "Written in the last half minute" },
+      { title: "Written/s", cell: (one) => bytes(one.bytes_in_per_s), isNumber: true, width: "100px" },
+      { title: "Read/s", cell: (one) => bytes(one.bytes_out_per_s), isNumber: true, width: "100px", isWide: true },
+    ],
+  });
+
+  async function load(signal) {
+    const { data } = await call("listKraftTopicRates", { limit: 2 * ROWS }, { signal });
+    table.setRows(data.filter((one) => !one.topic_name.startsWith("__")).slice(0, ROWS));
+  }
+
+  const root = pane(["Busiest topics", element("a", { href: pageAddress("topics") }, "All topics")], problem, table.root);
+  return { root, end: keepLoaded(problem, load, RATES_MS).end };
+}
+
+function createLaggingGroups() {
+  const problem = element("div");
+  const missing = element("div");
+  const { group, topic, line, lag, growth } = LAG_COLUMNS;
+  const table = createTable({ label: "Groups that are behind", empty: "No group is behind", columns: [group, { ...topic, isWide: true }, line, lag, growth] });
+
+  /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
+  async function load(signal) {
+    const answer = await call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal });
+    const behind = answer.data.filter((one) => one.lag ?? one.samples.some((sample) => sample.lag > 0));
+    show(missing, missingGroups(answer));
+    table.setRows(behind.sort((one, other) => isFallingBehind(other) - isFallingBehind(one)).slice(0, ROWS));
+  }
+
+  const root = pane(["Groups that are behind", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
+  return { root, end: keepLoaded(problem, load, LAGS_MS).end };
+}
+
+function createAddresses() {
+  const facts = element("dl", { class: "facts" });
+  const root = pane("Connect", facts);
+
+  async function load(signal) {
+    const { cluster_id, listeners } = await call("getKafkaCluster", {}, { signal });
+    const forClients = listeners.filter((one) => !one.is_for_replication);
+    const kafka = (forClients.length ? forClients : listeners).map((one) => [`Kafka clients, ${one.security_protocol}`, one.bootstrap_servers.join(",")]);
+    show(facts, [...kafka, ["HTTP", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [element("dt", {}, name), element("dd", { class: "mono" }, value)]));
+  }
+
+  return { root, end: keepLoadedIfAllowed(root, load, CLUSTER_MS).end };
+}

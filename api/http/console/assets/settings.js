@@ -1,0 +1,135 @@
+// The settings of a topic or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
+
+import { openForm } from "./dialog.js";
+import { badge, element, field, searchBox, select, show } from "./elements.js";
+import { bytes, counted, duration } from "./format.js";
+import { announce, attempt } from "./notices.js";
+import { prose } from "./prose.js";
+import { call } from "./request.js";
+
+const SPREAD_MS = 1000;
+const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
+const SOURCES = { STATIC_BROKER_CONFIG: "node's file", DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes", DYNAMIC_BROKER_CONFIG: "node" };
+
+// Both return `{root, end}`.
+
+export function createTopicSettings(topic, actions) {
+  return createSettings({
+    actions,
+    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }) }],
+    common: ["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes", "compression.type"],
+    read: async (signal) => (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
+  });
+}
+
+export function createNodeSettings(broker_id) {
+  return createSettings({
+    scopes: [
+      { text: "All nodes", source: "DYNAMIC_DEFAULT_BROKER_CONFIG", alter: (body) => call("updateKafkaClusterConfigs", {}, { body }) },
+      { text: `Node ${broker_id} only`, source: "DYNAMIC_BROKER_CONFIG", alter: (body) => call("updateKafkaBrokerConfigs", { broker_id }, { body }) },
+    ],
+    common: ["auto.create.topics.enable", "num.partitions", "default.replication.factor", "min.insync.replicas", "log.retention.ms", "message.max.bytes"],
+    isLong: true,
+    read: async (signal) => (await call("listKafkaBrokerConfigs", { broker_id }, { signal })).data,
+  });
+}
+
+/** `scopes`: where a value can be set, the nearest last. `isLong`: all other settings are folded away too. */
+function createSettings({ scopes, common, isLong = false, actions = [], read }) {
+  const ending = new AbortController();
+  const place = element("div", { class: "settings" });
+  const search = searchBox("Search settings", "", showSections);
+  const opened = new Map(isLong ? [] : [["Other", true]]).set("Changed", true).set("Common", true);
+  let settings = [];
+
+  function sectionOf(one) {
+    if (!one.is_default) return "Changed";
+    if (one.has_effect === false) return "Without effect"; // a node of an older release does not say
+    return common.includes(one.name) ? "Common" : "Other";
+  }
+
+  function showSections() {
+    const wanted = search.value.trim().toLowerCase();
+    const found = Map.groupBy(settings.filter((one) => `${one.name} ${one.documentation}`.toLowerCase().includes(wanted)), sectionOf);
+    found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
+    const sections = ["Changed", "Common", "Other", "Without effect"].filter((name) => found.has(name)).map((name) =>
+      element(
+        "details",
+        { open: wanted !== "" || opened.get(name), ontoggle: ({ target }) => wanted === "" && opened.set(name, target.open) },
+        element("summary", {}, element("b", {}, name), element("small", {}, counted(found.get(name).length, "setting"))),
+        element("table", { "aria-label": `${name} settings` }, element("tbody", {}, found.get(name).map(rowOf))),
+      ),
+    );
+    show(place, sections.length ? sections : element("p", { class: "muted" }, "No setting has this in its name or meaning."));
+  }
+
+  function rowOf(one) {
+    const edit = async () => (await change(one, scopes)) && reload();
+    const source = one.source === scopes.at(-1).source ? badge("set here", "good") : SOURCES[one.source] && badge(SOURCES[one.source]);
+    const value = one.is_sensitive ? "hidden" : valueText(one.name, one.value);
+    return element(
+      "tr",
+      {},
+      element("th", { scope: "row" }, element("code", {}, one.name)),
+      element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source),
+      element("td", { class: "wide muted" }, prose(one.documentation), one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning)),
+      element("td", { class: "end" }, !one.is_read_only && element("button", { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit }, "Change")),
+    );
+  }
+
+  function load() {
+    return attempt(place, async () => {
+      settings = await read(ending.signal);
+      showSections();
+    });
+  }
+
+  /** The node that is asked may learn of a change a moment after the one that took it. */
+  function reload() {
+    load();
+    setTimeout(load, SPREAD_MS);
+  }
+
+  load();
+  return { root: element("div", { class: "pane" }, element("div", { class: "toolbar" }, search, element("div", { class: "actions" }, actions)), place), end: () => ending.abort() };
+}
+
+async function change(setting, scopes) {
+  const { name, value, documentation, warning } = setting;
+  const own = scopes.find((one) => one.source === setting.source);
+  const scope = select({}, scopes.map((one) => [one.source, one.text]), own?.source);
+  const byDefault = setting.synonyms.find((one) => one.source !== own?.source)?.value ?? null;
+  const input =
+    setting.type === "BOOLEAN"
+      ? select({ autofocus: true }, ["true", "false"], value)
+      : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) ? "numeric" : "text" });
+  const reading = element("small");
+  const read = () => show(reading, valueText(name, input.value) === input.value ? "" : valueText(name, input.value));
+  input.addEventListener("input", read);
+  read();
+  const useDefault = element("input", { type: "checkbox", onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
+  const isDone = await openForm({
+    title: name,
+    action: "Save",
+    fields: [
+      element("p", {}, prose(documentation)),
+      warning && element("p", { class: "notice warning" }, warning),
+      field("Value", input, reading),
+      scopes.length > 1 && field("For", scope, "Most settings can only be set for all nodes."),
+      element("p", { class: "muted" }, "Default: ", element("code", {}, valueText(name, byDefault) || "none")),
+      own && element("label", { class: "check" }, useDefault, "Use the default"),
+    ],
+    submit: () => (useDefault.checked ? own.alter({ data: [{ name, operation: "DELETE" }] }) : scopes[scope.selectedIndex].alter({ data: [{ name, value: input.value }] })),
+  });
+  if (isDone) announce(`${name} is changed.`);
+  return isDone;
+}
+
+/** `604800000 (7 d)`: numbers with a unit are shown in a larger one too. */
+function valueText(name, value) {
+  const number = Number(value);
+  if (value === null || value === "" || !Number.isInteger(number) || number < 1000) return value ?? "";
+  if (number >= Number.MAX_SAFE_INTEGER) return "no limit";
+  if (name.endsWith(".ms")) return `${value} (${duration(number)})`;
+  return name.endsWith("bytes") ? `${value} (${bytes(number)})` : value;
+}

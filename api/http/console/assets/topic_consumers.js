@@ -1,0 +1,46 @@
+// The groups that read a topic, and their lag over the last hour.
+
+import { groupAddress } from "./addresses.js";
+import { COLOURS, createChart, lastHour } from "./chart.js";
+import { element, show } from "./elements.js";
+import { keepLoaded } from "./figures.js";
+import { count } from "./format.js";
+import { stateBadge } from "./group_page.js";
+import { LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
+import { call } from "./request.js";
+import { createTable } from "./table.js";
+
+const LOAD_MS = 5000;
+
+export function createConsumersTab({ topic, route }) {
+  const problem = element("div");
+  const missing = element("div");
+  const chart = createChart({ title: "Lag", format: count, isWhole: true });
+  const { group, line, lag, growth } = LAG_COLUMNS;
+  const table = createTable({
+    label: "Consumers",
+    empty: "No group reads this topic, or has committed an offset for it",
+    onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
+    columns: [
+      group,
+      { title: "State", cell: (one) => stateBadge(one.state), order: (one) => one.state, width: "150px", isWide: true },
+      { title: "Members", cell: (one) => count(one.members_count), isNumber: true, isWide: true, width: "90px", order: (one) => one.members_count, hint: "Those that read this topic" },
+      line,
+      lag,
+      growth,
+    ],
+  });
+
+  async function load(signal) {
+    const answer = await call("listKraftConsumerLags", { topic, seconds: 3600 }, { signal });
+    const { data, total_count } = answer;
+    const series = data.slice(0, COLOURS).map((one) => ({ name: one.consumer_group_id, points: pointsOf(one) }));
+    chart.root.hidden = data.length === 0;
+    chart.setSeries(series.sort((one, other) => (one.name < other.name ? -1 : 1)), lastHour(series)); // so that each keeps its colour
+    table.setRows(data);
+    show(missing, missingGroups(answer), total_count > data.length && element("small", {}, `These are the ${data.length} largest lags of ${count(total_count)}.`));
+  }
+
+  chart.root.hidden = true;
+  return { root: element("div", { class: "pane" }, problem, chart.root, table.root, missing), end: keepLoaded(problem, load, LOAD_MS).end };
+}
