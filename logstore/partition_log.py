@@ -164,6 +164,8 @@ class PartitionLog(LogState):
             if checked.is_after_hole:
                 state.accept_unknown_producers()
                 self.allow_holes()
+                if self.segments.active is None:  # after a restart, the log starts where its first segment does
+                    self.roll()
         self.write(memoryview(buffer)[: checked.size_bytes], checked.placed, checked.next_offset)
         for epoch, epoch_start_offset in checked.epoch_starts:
             self.leader_epochs.assign(epoch, epoch_start_offset)

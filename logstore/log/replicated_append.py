@@ -57,7 +57,7 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
     for batch in iterate_batches(buffer):
         if batch.base_offset < offset or batch.partition_leader_epoch < epoch or not batch.crc_is_valid():
             raise _refusal(log, batch, offset, epoch)
-        if batch.base_offset > offset:
+        if batch.base_offset > offset and not is_after_hole:  # once one is confirmed, the log may have any
             is_after_hole = True
             _check_hole(log, batch, offset, epoch)
         if batch.partition_leader_epoch != epoch:

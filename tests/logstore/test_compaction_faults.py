@@ -25,6 +25,7 @@ from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import build_batch
 
 
 def filled(owner, rounds=24, config=COMPACT, epochs=1):
@@ -223,6 +224,21 @@ def test_a_hole_in_a_topic_that_is_not_compacted_is_accepted_the_second_time():
     again = Owner(storage).open(config).log(config=config)
     assert again.damaged_from is None
     assert read_keyed(leader) == read_keyed(again)
+
+
+def test_a_follower_accepts_many_holes_in_one_fetch_the_second_time_and_keeps_its_start():
+    """As a new replica of a restored topic gets them."""
+    config, storage = replace(COMPACT, cleanup_policy="delete"), SimulatedStorage()
+    owner = Owner(storage).open(config)
+    follower = owner.log(config=config)
+    fetched = b"".join(build_batch([(b"k", b"v", (), 0)], base_offset=one, leader_epoch=0) for one in (2, 5, 9))
+    with pytest.raises(RefusedError):
+        follower.append_replicated(fetched, now_ms=0)
+    follower.append_replicated(fetched, now_ms=0)
+    owner.settle()
+    storage.crash(Random(1))
+    again = Owner(storage).open(config).log(config=config)
+    assert (0, 10, None) == (again.log_start_offset, again.log_end_offset, again.damaged_from)
 
 
 def test_the_last_batches_of_a_producer_stay_without_their_records():
