@@ -62,6 +62,13 @@ class PartitionRestore:
         """Prepare the next append while one is under way."""
         async with contextlib.aclosing(self._appends(manifest, progress)) as appends:
             batches = await anext(appends, None)
+            if (
+                batches is not None
+                and self._end_offset < (start := self._copy.start_offset) < RecordBatch(batches, 0).base_offset
+            ):
+                # Else the first segment may begin after the start, and a restart would move the start there.
+                await self._writer.end_at(self._end_offset, start)
+                self._end_offset = start
             while batches is not None:
                 appending = asyncio.create_task(self._writer.append(self._end_offset, batches))
                 try:

@@ -65,6 +65,22 @@ async def test_r5_a_group_goes_on_at_its_next_record_and_is_never_ahead_of_the_r
     assert 5 == (await target.http("POST", "/topics/t/records", json={"value": {"type": "JSON", "data": 1}}))["offset"]
 
 
+@pytest.mark.parametrize("start", [0, 20_000_000_000])
+async def test_r5_a_start_that_has_no_record_outlives_a_restart(kraft, source, folder, start):
+    """A group at that offset would be out of range, and reset."""
+    await source.create("t", mirror_source="x")
+    path = "/topics/t/partitions/0"
+    await source.http("POST", f"{path}/batches?expected_offset=0&end_offset={start + 1}")
+    await source.http("POST", f"{path}/records:trim", json={"before_offset": start})
+    await source.http("DELETE", "/topics/t/configs/mirror.source")
+    await source.fill(1)
+    await kraft(source, "backup", folder)
+    await kraft(source, "restore", folder, "--prefix", "x")
+    await source.cluster.members[1].stop()
+    await source.start_again()
+    assert (start, start + 2) == (await source.read("xt"))[:2]
+
+
 async def test_a_further_backup_copies_only_what_is_new(kraft, source, store_url):
     async def back_up():
         facts = json.loads((await kraft(source, "backup", store_url, "--format", "json")).out)
