@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple
 
+from tests.simulation.backups.course import BackupCourse, BackupNemesis
 from tests.simulation.clock_faults import OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
@@ -19,6 +20,7 @@ CLOCKS: Final = "clocks"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
+BACKUPS: Final = "backups"
 
 
 class Kind(NamedTuple):
@@ -35,5 +37,6 @@ KINDS: Final = {
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),
     OPERATOR: Kind(OperatorCourse, Mistakes, ((3, 3), (4, 3), (3, 3), (3, 1), (3, 3), (2, 1), (1, 1)), OperatedCluster),
+    BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

@@ -17,7 +17,7 @@ import pytest
 
 from tests.simulation.campaign import command, median_run, shrink
 from tests.simulation.hunt import MUTANTS, hunt
-from tests.simulation.kinds import CLOCKS, ONE_FAILURE, OPERATOR, REPLICATION, TRANSACTIONS
+from tests.simulation.kinds import BACKUPS, CLOCKS, ONE_FAILURE, OPERATOR, REPLICATION, TRANSACTIONS
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
@@ -42,6 +42,7 @@ QUICKLY_FOUND = (
     "a_successor_does_not_fence", "pending_offsets_visible",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
+    "aborts_outlast_their_markers", "later_aborts_are_not_copied",
     "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",
     "a_zombie_recovers", "answer_before_decision", "answers_are_applied_late", "any_end_is_a_repeat",
     "counted_before_the_sync", "earlier_aborts_are_not_listed", "followers_delete_what_is_committed",
@@ -145,6 +146,15 @@ def test_transactions_are_atomic_in_many_more_runs(first: int) -> None:
     assert of_clients | {"decides", "marks", "verifies", "held call"} <= drawn.keys()
 
 
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("seeds", [pytest.param(range(8), marks=pytest.mark.ci), range(8, 60)], ids=str)
+def test_r5_a_restore_has_exactly_the_committed_records_whatever_fails(seeds: range) -> None:
+    counts = sum((checked(seed, BACKUPS).transactions for seed in seeds), Counter[str]())
+    assert counts["restored records"] >= 20 * len(seeds)
+    assert counts["commands cut short"] >= len(seeds)
+
+
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_transaction_is_atomic_in_a_rare_order_of_events(scenario: str) -> None:
     checked(0, scenario)
@@ -206,7 +216,7 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STL".index(promise[0]), int(promise[1:])
+    return "STRL".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(

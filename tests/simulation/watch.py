@@ -18,6 +18,7 @@ from metadata import codec
 from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions
 from metadata.image import Image, Partition
+from metadata.topic_configs import MIRROR_SOURCE
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation import metadata_checkers
 from tests.simulation.disk_checkers import DiskCheckers
@@ -40,6 +41,8 @@ class Watch:
         self.elections = 0
         self.topics_made = 0
         """Topics created with the name `TOPIC`."""
+        self.copies: set[UUID] = set()
+        """Restored topics, whose logs have holes: `backups/course.py` checks them."""
         self.sent_by_name: set[int] = set()
         """Values in requests without a topic id: they may reach any topic that has the name."""
         self.only_clocks_jump = False
@@ -90,7 +93,9 @@ class Watch:
         epochs = {broker.broker_id: broker.epoch for broker in applied.image.brokers.values()}
         for topic_id, topic in applied.image.topics.items():
             known = before.topics.get(topic_id)
-            if known is topic:
+            if MIRROR_SOURCE in topic.configs:
+                self.copies.add(topic_id)
+            if known is topic or topic_id in self.copies:
                 continue
             self.topics_made += known is None and topic.name == TOPIC
             for index_of, state in enumerate(topic.partitions):
@@ -308,7 +313,8 @@ class Watch:
     def _replica_made(self, real: Any) -> Any:
         def make(replica: Replica, log: PartitionLog, *args: Any) -> None:
             real(replica, log, *args)
-            self.opened(log)
+            if log.topic_id not in self.copies:
+                self.opened(log)
 
         return make
 

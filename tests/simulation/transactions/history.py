@@ -129,6 +129,11 @@ class History:
             record.was_seen |= key == record.key
             self.on_outcome(record.attempt, Witness.READER, commits=is_visible)
 
+    def is_committed(self, value: int) -> bool | None:
+        """The outcome of a record's transaction; None without a witness."""
+        outcome = self._records[value].attempt.outcome
+        return None if outcome is None else outcome[0]
+
     def committed_offset(self, group_id: str) -> int:
         """The offset of the group's last transaction that any witness has reported as committed."""
         return self._committed_offsets.get(group_id, NO_OFFSET)
