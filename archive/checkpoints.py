@@ -33,6 +33,8 @@ class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False
     size_bytes: int = 0
     last_crc: int = -1
     """In a backup, of the last batch: the next backup goes on only if the log still has that batch."""
+    leader_epoch: int = 0
+    """The partition's at that time; after a take-over, clients that still run must find a higher one."""
 
 
 class TopicCopy(Struct, frozen=True, kw_only=True):
@@ -51,6 +53,11 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
 
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
+
+
+def is_adoptable(topic: TopicCopy) -> bool:
+    """Whether a take-over leaves the topic's records in the store. A compacted one must be whole on the disks."""
+    return topic.has_records and "compact" not in topic.retention.get("cleanup.policy", "")
 
 
 class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
@@ -97,6 +104,15 @@ def group_settings_of(checkpoint: Checkpoint) -> dict[str, dict[str, str]]:
     return {} if section is None else msgpack.decode(section, type=dict[str, dict[str, str]])
 
 
+class CheckpointHead(Struct, frozen=True, kw_only=True):
+    """The fields of a `Checkpoint` that say whose it is."""
+
+    number: int
+    created_ms: int
+    cluster_id: str
+    token: UUID | None = None
+
+
 def checkpoint_key(number: int) -> str:
     return f"{CHECKPOINTS_PREFIX}{number:010}"
 
@@ -123,6 +139,11 @@ async def read_checkpoint(store: Store, number: int) -> Checkpoint:
     if checkpoint.number != number:
         raise damaged_file(place, f"it is checkpoint {checkpoint.number}")
     return checkpoint
+
+
+async def read_checkpoint_head(store: Store, number: int) -> CheckpointHead:
+    key = checkpoint_key(number)
+    return decode_frame(_KIND, CheckpointHead, await store.read(key), place=f"{key} in {store.url}")[0]
 
 
 async def create_checkpoint(store: Store, checkpoint: Checkpoint) -> bool:

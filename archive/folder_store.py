@@ -1,4 +1,4 @@
-"""A store in a folder, local or mounted. All calls to the disk run in threads.
+"""A store in a folder, local or mounted. It has its own threads, so a mount that hangs delays no other work.
 
 A file is synced under a temporary name and then gets its own, so a crash leaves none in part. The folder itself is
 made only by `make_folder`: one that has vanished may be a lost mount, and is an error.
@@ -10,6 +10,7 @@ import errno
 import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -21,11 +22,13 @@ T = TypeVar("T")
 _DISK: Final = PosixStorage()
 _NO_HARD_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS})
 _WRITE_ATTEMPTS: Final = 3
+_THREADS: Final = 8
 
 
 class FolderStore:
     def __init__(self, path: str) -> None:
         self._root = Path(path).absolute()
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="folder-store")
 
     @property
     def url(self) -> str:
@@ -100,7 +103,7 @@ class FolderStore:
 
     async def _run(self, verb: str, key: str, work: Callable[[], T]) -> T:
         try:
-            return await asyncio.to_thread(work)
+            return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except OSError as error:
             raise StoreError(f"cannot {verb} {key} in {self.url}: {error.strerror}") from error
 

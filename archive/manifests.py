@@ -26,6 +26,8 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     newest_ms: int
     head_bytes: int = 0
     """Of an object."""
+    stored_ms: int = 0
+    """When a node stored the object; retention counts from then if `newest_ms` is missing or far ahead."""
 
 
 class Page(Struct, frozen=True, kw_only=True):

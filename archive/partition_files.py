@@ -102,14 +102,16 @@ class PartitionFiles:
             topic_id=self.topic_id, partition=self.partition, number=number, start_offset=offset, end_offset=offset
         )
 
-    async def append(self, draft: Manifest, stored: StoredObject, writer: Writer) -> Manifest:
+    async def append(self, draft: Manifest, stored: StoredObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
         """Write an object that begins at the draft's end, and a page if one is full; returns the draft with them."""
         head = stored.head
         assert (head.topic_id, head.partition) == (self.topic_id, self.partition), "the object is another partition's"
         assert head.base_offset == draft.end_offset < head.end_offset, "the object does not continue the draft (R2)"
         name = writer.new_name(draft.number, FileKind.OBJECT)
         await self.store.put(self.prefix + name, stored.data)
-        entry = Entry(name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, stored.head_bytes)
+        entry = Entry(
+            name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, stored.head_bytes, now_ms
+        )
         pages, objects = draft.pages, (*draft.objects, entry)
         if len(objects) >= manifests.PAGE_ENTRIES:
             name = writer.new_name(draft.number, FileKind.PAGE)

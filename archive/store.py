@@ -45,7 +45,7 @@ class Store(Protocol):
         ...
 
     def list(self, prefix: str) -> AsyncIterator[str]:
-        """The keys beneath a prefix that is empty or ends with a slash, in no certain order."""
+        """The keys beneath a prefix that is empty or ends with a slash; those of one folder follow each other."""
         ...
 
     async def delete(self, keys: Sequence[str]) -> None:

@@ -52,3 +52,21 @@ def read_only_error(topic_name: str) -> MirrorStateError:
         f"topic {topic_name!r} is read-only while it is restored: nothing was written; wait for `kraft restore`, or "
         f"run it again. To keep the topic as it is: kraft topic config {topic_name} --delete mirror.source"
     )
+
+
+class StoreUnavailableError(RefusedError):
+    """KAFKA_STORAGE_ERROR: the cluster's store does not give these records now; clients try again (R4)."""
+
+    def __init__(self, log_name: str, reason: str) -> None:
+        super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, f"older records of {log_name} can't be read now: {reason}")
+
+    @classmethod
+    def of_slow_store(cls, log_name: str) -> "StoreUnavailableError":
+        return cls(log_name, "the store is slow or does not answer; try again")
+
+
+class StoreConflictError(RefusedError):
+    """The store or the cluster is not as a take-over expects."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(ErrorCode.INVALID_REQUEST, message)

@@ -1,4 +1,4 @@
-"""The machine of a node as ports: clock, disks, threads, ids and the quorum.
+"""The machine of a node as ports: clock, disks, threads, ids, the quorum and the store.
 
 All other I/O (time, connections, listeners) goes through the node's event loop, so that the simulator can run the same
 node on a simulated machine and loop.
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 from uuid import UUID
 
 from broker.clock import Clock, SystemClock
@@ -20,6 +20,9 @@ from broker.job_threads import JobRunner, JobThreads
 from broker.quorum_membership import quorum_for
 from kraft.quorum import MetadataQuorum
 from logstore.storage import PosixStorage, Storage
+
+if TYPE_CHECKING:
+    from archive.store import Store
 
 
 class IdentifyDirectory(Protocol):
@@ -34,6 +37,13 @@ def _threads(count: int, name: str) -> Executor:
     return ThreadPoolExecutor(count, thread_name_prefix=name)
 
 
+def _open_store(url: str) -> "Store":
+    from archive.opening import open_store  # noqa: PLC0415 - only a cluster with a stored topic pays for it
+    from archive.store_url import parse_store_url  # noqa: PLC0415 - the same
+
+    return open_store(parse_store_url(url))
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
     """The ports; the defaults are the real machine's."""
@@ -45,6 +55,7 @@ class Machine:
     job_threads: Callable[[int, str], JobRunner] = JobThreads
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for
+    open_store: Callable[[str], "Store"] = _open_store
 
 
 THIS_MACHINE: Final = Machine()

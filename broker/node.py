@@ -48,6 +48,8 @@ from broker.metrics import BrokerCounts
 from broker.quorum_membership import update_peers
 from broker.reconciler import Reconciler
 from broker.recovery import Recovery
+from broker.remote.context import RemoteContext
+from broker.remote.remote_storage import RemoteStorage
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
@@ -128,8 +130,9 @@ class Node:
             led=self._reconciler.led_replicas,
             check_interval_s=config.replica_lag_time_max_ms / 2000,
         )
-        self._replica_context = self._new_replica_context()
         self._add_coordinators()
+        self.remote = self._new_remote_storage()
+        self._replica_context = self._new_replica_context()
         self._cleaning = self._log_cleaning()
         self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
         self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
@@ -186,6 +189,7 @@ class Node:
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
         self._cluster_image.observe(self._coordinators.on_image_change)
+        self._cluster_image.observe(self.remote.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
         self._run(self._controller.run(), "controller")
@@ -255,6 +259,7 @@ class Node:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.remote.close()
         await self._coordinators.close()
         self._reconciler.close()
         self._cleaning.close()
@@ -337,6 +342,7 @@ class Node:
             hanging_transactions=lambda: self.hanging_watch.summary,
             full_disks=self._directories.space.full_disks,
             set_aside=lambda: self._directories.set_aside,
+            store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later
             refusal=lambda: None if self._registration is None else self._registration.refusal,
         )
 
@@ -349,6 +355,21 @@ class Node:
             directories=self._directories,
             registration=lambda: self._registration,
             replica=self.replica,
+        )
+
+    def _new_remote_storage(self) -> RemoteStorage:
+        return RemoteStorage(
+            RemoteContext(
+                host=self._host_context(),
+                config=self.config,
+                machine=self.machine,
+                quorum=self.quorum,
+                controller=self._controller,
+                coordinators=self._coordinators,
+                authorizer=self.authorizer,
+                space=self._directories.space,
+                reconciler=self._reconciler,
+            )
         )
 
     def _new_replica_context(self) -> ReplicaContext:
@@ -365,6 +386,7 @@ class Node:
             is_up_to_date=lambda: self._session.is_up_to_date(self.clock.monotonic_ms()),
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             on_set_aside=self._directories.on_set_aside,
+            store=self.remote,
             counts=self.counts,
         )
 
@@ -413,6 +435,7 @@ class Node:
             tls=lambda: self.replication_tls,
             secret=lambda: self.image.access.secret,
             bounds=self.config.fetching,
+            has_producers=lambda replica, leader_id: self.remote.has_producers(replica, leader_id),  # noqa: PLW0108 - later
         )
 
     def _new_registration(self, http: Endpoint, listeners: Mapping[str, Endpoint]) -> Registration:
@@ -496,6 +519,7 @@ class Node:
     def apply_retention(self) -> None:
         """Delete old segments now, not only when the next check is due."""
         self._directories.run_retention()
+        self.remote.apply_retention()
 
     def directory_states(self) -> list[DirectoryState]:
         """The state of this broker's log directories."""

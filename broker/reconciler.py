@@ -8,11 +8,13 @@ requested partition is done at once. Invariants:
 - S21: such a folder is set aside instead if the metadata may be older than the folder, as after a restore.
 - S22: a log is compared with the leader's before it follows, if either may be of another history.
 - S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
+- R2: a new leader's log continues the records in the store, or is set aside.
 - S18: a damaged replica neither leads nor follows until the image no longer counts on it; then it starts empty.
 - L1: a step that failed on a full disk is retried by a timer, since no event announces free space.
 """
 
 import asyncio
+import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from uuid import UUID
 
@@ -23,6 +25,7 @@ from broker.replication.fetchers import Fetchers
 from broker.replication.kept_copies import KeptCopies
 from broker.replication.log_comparison import LogComparisons
 from broker.replication.replica import Replica
+from broker.replication.stored_records import is_overruled
 from kraft.quorum import MetadataQuorum
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
@@ -32,6 +35,7 @@ from metadata.deciding.elections import next_leader
 from metadata.delta import Delta
 from metadata.directory_proofs import is_ended_by_recovery
 from metadata.image import Image, Partition, Topic
+from metadata.remote.topic_rules import CLEANUP_POLICY
 from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
@@ -301,7 +305,8 @@ class Reconciler:
         if leader is not None and leader.broker_id == self._broker_id and leader.epoch == self._broker_epoch:
             self._fetchers.unfollow(replica.key)
             self._proofs.settle(replica.key)
-            replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
+            if replica.leader_epoch == state.leader_epoch or self._continues_store(replica):
+                replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
             return
         replica.resign()
         if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
@@ -310,6 +315,18 @@ class Reconciler:
             self._fetchers.follow(replica, state, leader)
         else:
             self._fetchers.unfollow(replica.key)
+
+    def _continues_store(self, replica: Replica) -> bool:
+        """Let a new leader's log start at the store's end if it does not continue there; False if the disk refuses."""
+        stored = self._image.remote.partition(*replica.key)
+        try:
+            if is_overruled(replica.log, stored):
+                replica.start_at_stored_end(stored.next_offset, start_offset=stored.start_offset)
+        except (OSError, RefusedError) as error:
+            replica.abandon()
+            self._retry_later(replica.key, error)
+            return False
+        return True
 
     def _report_if_counted(self, key: tuple[UUID, int], state: Partition) -> None:
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
@@ -385,12 +402,18 @@ class Reconciler:
         self.reconcile_soon(keys)  # min.insync.replicas decides when the high watermark moves
 
     def config_of(self, topic_id: UUID, _topic_name: str) -> LogConfig:
-        """The topic's settings by the image; the broker's defaults for an unknown topic."""
-        topic = self._image.topics.get(topic_id)
-        return self._log_defaults if topic is None else self._config_of(topic)
+        """The topic's settings by the image. One that the image does not have yet keeps all its records (S21)."""
+        if (topic := self._image.topics.get(topic_id)) is None:
+            return dataclasses.replace(self._log_defaults, retention_ms=-1, retention_bytes=-1)
+        return self._config_of(topic)
 
     def _config_of(self, topic: Topic) -> LogConfig:
-        return LogConfig.from_topic_configs(topic.configs, self._log_defaults)
+        """A default of the brokers can't make a topic compacted that has records only in the store."""
+        config = LogConfig.from_topic_configs(topic.configs, self._log_defaults)
+        if config.compacts and self._image.remote.is_freed(topic.topic_id):
+            policy = "delete" if config.deletes_old_segments else ""
+            return LogConfig.from_topic_configs({CLEANUP_POLICY: policy}, config)
+        return config
 
     def _delete_topics(self, topics: Mapping[UUID, Topic]) -> None:
         """Delete the first replicas now. No request finds the others any more, and they end in the next turns."""

@@ -45,6 +45,8 @@ async def _delete_records(
     log = replica.log
     await wait_for_leader_syncs([replica], purgatory, timeout_s=min(timeout_s, LEADER_SYNC_S_MAX))
     start_offset = _start_offset(replica, before_offset)
+    if log.config.is_tiered:
+        return await _trim_stored(replica, start_offset, timeout_s=deadline_s - asyncio.get_running_loop().time())
     try:
         log.delete_records_before(start_offset)
     except OSError as error:
@@ -52,7 +54,7 @@ async def _delete_records(
             ErrorCode.KAFKA_STORAGE_ERROR,
             f"{log.name}: the disk failed while deleting ({error}); check it",
         ) from error
-    purgatory.advance(replica.high_watermark_key, replica.high_watermark)  # readers and followers see the new start
+    replica.announce_change()
     leader_epoch = replica.leader_epoch
     while (reached := low_watermark(replica, image())) < start_offset:
         if replica.leader_epoch != leader_epoch:
@@ -67,6 +69,16 @@ async def _delete_records(
             )
         await asyncio.sleep(POLL_S)
     return reached
+
+
+async def _trim_stored(replica: Replica, start_offset: int, *, timeout_s: float) -> int:
+    """The start of a tiered partition is in the metadata, so it holds for every replica once it is committed."""
+    if start_offset > replica.earliest_offset:
+        await replica.store.trim(replica.log, replica.leader_epoch, start_offset, timeout_s=timeout_s)
+        replica.announce_change()
+    if start_offset > replica.earliest_offset:
+        raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{replica.name} has a new leader: try again")
+    return replica.earliest_offset
 
 
 def low_watermark(replica: Replica, image: Image) -> int:
@@ -103,5 +115,5 @@ def _start_offset(replica: Replica, before_offset: int) -> int:
             )
         return replica.high_watermark
     if not 0 <= before_offset <= replica.high_watermark:
-        raise OffsetOutOfRangeError(before_offset, earliest=log.log_start_offset, latest=replica.high_watermark)
+        raise OffsetOutOfRangeError(before_offset, earliest=replica.earliest_offset, latest=replica.high_watermark)
     return before_offset

@@ -24,6 +24,7 @@ from cli.copying.checkpoint_texts import (
     time_text,
 )
 from cli.copying.cluster_state import read_cluster_state
+from cli.copying.take_over import take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
@@ -59,6 +60,7 @@ class _Source:
 @click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: as it was]")
 @click.option("--checkpoint", "number", type=click.IntRange(min=1), metavar="N", help="[default: the newest]")
 @click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
+@click.option("--take-over", "takes_over", is_flag=True, help="Replace a lost cluster: adopt its store at URL.")
 @click.option("--list", "lists", is_flag=True, help="Only list the checkpoints.")
 @click.option("--dry-run", is_flag=True, help="Only read and check every byte; this needs no cluster.")
 def restore(
@@ -70,6 +72,7 @@ def restore(
     replication_factor: int | None,
     number: int | None,
     allow_expiry: bool,
+    takes_over: bool,
     lists: bool,
     dry_run: bool,
 ) -> None:
@@ -78,6 +81,9 @@ def restore(
     It changes no existing topic or user, and nothing at URL. Topics are read-only until they are complete; after a
     failure, run the same command again.
 
+    With --take-over, URL is the store of a lost cluster, and this cluster's remote.storage.url. The records of
+    uncompacted topics stay there, and this cluster writes and deletes there from then on.
+
     \b
       kraft restore /mnt/backups/kraft
       kraft restore /mnt/backups/kraft --topics orders --prefix restored-
@@ -85,11 +91,17 @@ def restore(
     """  # noqa: D301 - click's mark for "keep these lines"
     if lists and (dry_run or number is not None):
         raise click.UsageError("--list goes with neither --dry-run nor --checkpoint.")
+    if takes_over and (lists or dry_run or prefix or pattern is not None or number is not None):
+        raise click.UsageError(
+            "--take-over restores all of the newest checkpoint: it goes with -c, -r and --allow-expiry."
+        )
     source = _Source(url, number, pattern)
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
     )
-    run_with_store(_list(source) if lists else _check(source) if dry_run else _restore(source, choices))
+    run_with_store(
+        _list(source) if lists else _check(source) if dry_run else _restore(source, choices, takes_over=takes_over)
+    )
 
 
 def _configs(settings: tuple[str, ...]) -> dict[str, str]:
@@ -130,31 +142,35 @@ async def _check(source: _Source) -> None:
     print_document(current(), checkpoint_facts(checkpoint), [text])
 
 
-async def _restore(source: _Source, choices: TopicChoices) -> None:
+async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) -> None:
     invocation, store = current(), open_store(source.url)
     checkpoint = await _choose(store, source)
     if choices.prefix:
         checkpoint = replace(checkpoint, groups={}, settings={}, access=None, sections={})
-    client = HttpClient.of(invocation)
+    problems = await (take_over if takes_over else _copy)(HttpClient.of(invocation), store, checkpoint, choices)
+    facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
+    text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
+    print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
+    if problems:
+        heading = f"the offsets of {count(len(problems), 'group')} were not restored; `kraft group seek` sets them"
+        raise Failure(lines_text(heading, problems))
+
+
+async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
+    """Returns why the offsets of some groups were not restored."""
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     await check_files(store, checkpoint, reads_objects=False)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
     if not topics.is_opening and (running := state_restore.running_groups(client, checkpoint)):
-        invocation.confirm(
+        current().confirm(
             f"These groups have members, so their offsets can't be restored: {printable(names_text(running))}. "
             "Stop them first. Or go on, and let them start by their auto.offset.reset?"
         )
     if present is not None and present.access is not None and checkpoint.access is not None:
         await state_restore.restore_access(client, checkpoint.access, present.access)
         await state_restore.restore_settings(client, checkpoint, present)
-    problems = await _write(client, topics, checkpoint, present)
-    facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
-    text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
-    print_document(invocation, facts, [text])
-    if problems:
-        heading = f"the offsets of {count(len(problems), 'group')} were not restored; `kraft group seek` sets them"
-        raise Failure(lines_text(heading, problems))
+    return await _write(client, topics, checkpoint, present)
 
 
 async def _write(

@@ -14,7 +14,7 @@ from cli.completion import complete_topics
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, terminal_columns
+from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, size, terminal_columns
 from cli.terminal.setting_units import parse_setting
 
 BAD_REQUEST: Final = 40002
@@ -169,7 +169,7 @@ def list_topics(*, internal: bool) -> None:
 def describe(*, names: tuple[str, ...], internal: bool) -> None:
     """Show partitions with leaders and replicas, and non-default settings; without a name, of all topics.
 
-    --format wide adds offsets and epochs.
+    A stored topic has its sizes on the leader's disk and in the store too. --format wide adds offsets and epochs.
     """
     invocation, client = _start()
     wanted = names or [str(found["topic_name"]) for found in topics_of(client, internal=internal)]
@@ -218,6 +218,7 @@ def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
             f"Elr: {_ids(entry['eligible_leader_replica_ids']) or '-'}",
         ]
         facts += [f"{label}: {_ids(entry[key])}" for label, key in _MOVING_FACTS if entry.get(key)]
+        facts += _stored_facts(entry, wide=wide)
         if wide:
             facts += [f"{label}: {_fact_text(entry[key])}" for label, key in _WIDE_FACTS]
         lines.append(facts_line(facts, indent=1))
@@ -234,6 +235,17 @@ _WIDE_FACTS: Final = (
     ("HighWatermark", "high_watermark"),
     ("SizeBytes", "size_bytes"),
 )
+
+
+def _stored_facts(entry: Mapping[str, Any], *, wide: bool) -> list[str]:
+    """Of a stored partition: the sizes on the leader's disk and in the store, and what the store still lacks."""
+    if (remote := entry.get("remote")) is None:
+        return []
+    sizes = {"Local": entry["size_bytes"], "Stored": remote["size_bytes"], "Waiting": remote["waiting_bytes"]}
+    offsets = {"LocalStartOffset": remote["local_start_offset"], "StoredEndOffset": remote["end_offset"]}
+    return [f"{label}: {size(size_bytes)}" for label, size_bytes in sizes.items()] + [
+        f"{label}: {offset}" for label, offset in offsets.items() if wide
+    ]
 
 
 def _ids(ids: Sequence[int]) -> str:

@@ -14,7 +14,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, table_lines
+from cli.terminal.rendering import Column, count, duration, facts_line, print_document, print_rows, table_lines
 
 _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
@@ -37,20 +37,13 @@ def _path(name: str) -> str:
     return f"{TRANSACTIONS}/{segment(name)}"
 
 
-def _duration(ms: int | None) -> str:
-    if ms is None:
-        return "-"
-    length_ms, unit = (3_600_000, "h") if ms >= 7_200_000 else (60_000, "min") if ms >= 120_000 else (1000, "s")
-    return f"{round(ms / length_ms, 1):g} {unit}"
-
-
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _COLUMNS: Final = (
     Column("TRANSACTIONAL-ID", "transactional_id"),
     Column("STATE", "state"),
-    Column("OPEN-FOR", lambda row: _duration(row["open_ms"])),
-    Column("TIMEOUT", lambda row: _duration(row["timeout_ms"]), spare=1),
+    Column("OPEN-FOR", lambda row: duration(row["open_ms"])),
+    Column("TIMEOUT", lambda row: duration(row["timeout_ms"]), spare=1),
     Column("#PARTITIONS", "partitions_count", spare=2),
     Column("PRODUCER-ID", "producer_id"),
     Column("EPOCH", "producer_epoch", wide=True),

@@ -8,9 +8,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 FOREVER_MS: Final = 2**63 - 1
+AS_TOTAL: Final = -2
+TIERED_SEGMENT_BYTES_MIN: Final = 16 << 20
+
+
+class Retention(NamedTuple):
+    """Limits of age and size; -1 is none."""
+
+    age_ms: int
+    size_bytes: int
+
+
+KEEP_ALL: Final = Retention(-1, -1)
 
 
 class TimestampType(StrEnum):
@@ -58,11 +70,23 @@ class LogConfig:
     """Kafka's default: the producers' timestamps stay."""
     mirror_source: str = ""
     """Set while the log is written as a copy of another one, with that one's offsets and holes."""
+    remote_storage_enable: bool = False
+    """Kafka's default: no copy in a store."""
+    remote_log_copy_disable: bool = False
+    """Kafka's default."""
+    local_retention_ms: int = AS_TOTAL
+    """Kafka's default: the disk keeps what the store keeps."""
+    local_retention_bytes: int = AS_TOTAL
+    """Kafka's default."""
 
     # Derived values, computed once, since every append needs them.
 
     compacts: bool = field(init=False)
     """Whether only the last record of each key is kept."""
+    is_tiered: bool = field(init=False)
+    """Whether older records may be only in the store. A compacted log is copied, and stays whole."""
+    roll_bytes: int = field(init=False)
+    """The size at which a segment is full; smaller than `segment_bytes` if the local retention needs that."""
     roll_ms: int = field(init=False)
     """The age at which a segment is full; at most the maximum compaction lag (KIP-354)."""
     reads_records: bool = field(init=False)
@@ -72,6 +96,10 @@ class LogConfig:
         compacts = "compact" in self.cleanup_policy
         force = partial(object.__setattr__, self)
         force("compacts", compacts)
+        force("is_tiered", self.remote_storage_enable and not compacts)
+        is_limited = self.is_tiered and self.local_retention_bytes >= 0
+        limit_bytes = max(self.local_retention_bytes // 4, TIERED_SEGMENT_BYTES_MIN)
+        force("roll_bytes", min(self.segment_bytes, limit_bytes) if is_limited else self.segment_bytes)
         force("roll_ms", min(self.segment_ms, self.max_compaction_lag_ms) if compacts else self.segment_ms)
         force("reads_records", compacts or self.message_timestamp_before_max_ms < FOREVER_MS)
 
@@ -83,6 +111,22 @@ class LogConfig:
     @property
     def deletes_old_segments(self) -> bool:
         return "delete" in self.cleanup_policy
+
+    @property
+    def total_retention(self) -> Retention:
+        return Retention(self.retention_ms, self.retention_bytes) if self.deletes_old_segments else KEEP_ALL
+
+    @property
+    def own_retention(self) -> Retention:
+        """What a log applies by itself: nothing if it is tiered (R1)."""
+        return KEEP_ALL if self.is_tiered else self.total_retention
+
+    @property
+    def local_retention(self) -> Retention:
+        """What a tiered log keeps of the records that the store has."""
+        if self.remote_log_copy_disable:
+            return KEEP_ALL
+        return Retention(max(self.local_retention_ms, -1), max(self.local_retention_bytes, -1))
 
     @staticmethod
     def from_topic_configs(configs: Mapping[str, str], defaults: "LogConfig | None" = None) -> "LogConfig":
@@ -97,6 +141,8 @@ class LogConfig:
 def _parser_of(setting: "dataclasses.Field[Any]") -> Callable[[str], Any]:
     if isinstance(setting.default, TimestampType):
         return TimestampType
+    if isinstance(setting.default, bool):
+        return lambda text: text == "true"
     return type(setting.default)
 
 

@@ -27,8 +27,9 @@ from logstore.segments.segment_swap import CLEANED_SUFFIX, rest_path, stem, take
 from logstore.segments.segments import discard_segments
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Callable, Generator, Iterator
 
+    from logstore.log_config import Retention
     from logstore.partition_log import PartitionLog
     from logstore.producers.producer_state import ProducerState
     from logstore.segments.aborted_transactions import Abort
@@ -62,18 +63,27 @@ def find_cut(log: PartitionLog, now_ms: int) -> Cut | None:
 
     `now_ms`: the wall clock. Raises OSError or KAFKA_STORAGE_ERROR; notes damage.
     """
+    expired = find_expired_cut(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
+    if expired is not None and expired.offset >= log.log_start_offset:
+        return expired
+    return _cut_first_segment(log, lambda _: log.log_start_offset)
+
+
+def find_expired_cut(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int) -> Cut | None:
+    """As `find_cut`, by this retention alone; None also if the cut is not worth its copy."""
+    cut = _cut_first_segment(log, lambda first: min(_retained_offset(log, first, retention, now_ms), upper_offset))
+    return None if cut is None or cut.kept_bytes > COPIED_PER_FREED_MAX * cut.freed_bytes else cut
+
+
+def _cut_first_segment(log: PartitionLog, offset_in: Callable[[Segment], int]) -> Cut | None:
     if not _is_usable(log) or not len(log.segments) or not log.segments[0].size_bytes:
         return None
     segment = log.segments[0]
     try:
-        expired = _cut_at(segment, min(_retained_offset(log, segment, now_ms), log.high_watermark))
-        trimmed = _cut_at(segment, log.log_start_offset)
+        return _cut_at(segment, offset_in(segment))
     except BrokenBatchError as broken:
         note_damage(log, segment, broken)
         return None
-    if expired is None or expired.kept_bytes > COPIED_PER_FREED_MAX * expired.freed_bytes:
-        return trimmed
-    return expired if expired.offset >= log.log_start_offset else trimmed
 
 
 def _is_usable(log: PartitionLog) -> bool:
@@ -88,13 +98,13 @@ def _cut_at(segment: Segment, offset: int) -> Cut | None:
     return Cut(segment, min(head.base_offset, offset), head.position, segment.size_bytes - head.position)
 
 
-def _retained_offset(log: PartitionLog, segment: Segment, now_ms: int) -> int:
+def _retained_offset(log: PartitionLog, segment: Segment, retention: Retention, now_ms: int) -> int:
     """The offset in the first segment below which retention would delete all batches if each were a segment."""
-    config, offset = log.config, segment.base_offset
-    if config.deletes_old_segments and 0 <= config.retention_bytes < log.size_bytes:
-        offset = _offset_by_size(segment, log.size_bytes - config.retention_bytes)
-    if config.deletes_old_segments and config.retention_ms >= 0:
-        offset = max(offset, _offset_by_age(segment, now_ms - config.retention_ms))
+    offset = segment.base_offset
+    if 0 <= retention.size_bytes < log.size_bytes:
+        offset = _offset_by_size(segment, log.size_bytes - retention.size_bytes)
+    if retention.age_ms >= 0:
+        offset = max(offset, _offset_by_age(segment, now_ms - retention.age_ms))
     return offset
 
 

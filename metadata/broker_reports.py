@@ -84,6 +84,16 @@ class SetAsideRecords(Struct, frozen=True, kw_only=True):
 SetAside = Annotated[tuple[SetAsideRecords, ...], Meta(max_length=NAMED_MAX)]
 
 
+class StoreReport(Struct, frozen=True, kw_only=True):
+    """How one broker gets on with the cluster's store."""
+
+    broker_id: bounds.BrokerIdField
+    waiting_bytes: bounds.BytesField = 0
+    """Of the partitions that it leads: records that the store does not have yet."""
+    troubles: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
+    notices: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -99,6 +109,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     full_disks: FullDisks | UnsetType = UNSET
     """Left out if there are none, and before metadata version 4."""
     set_aside: SetAside = ()
+    store: StoreReport | UnsetType = UNSET
 
 
 NO_REPORT: Final = BrokerReport()
@@ -118,6 +129,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     hanging_transactions: HangingByCause = ()
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
+    stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
 
@@ -167,6 +179,7 @@ def troubles_of(
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
+        stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
         full_disks=tuple(disk for by in sorted(reports) for disk in full_disks_of(reports[by]))[:NAMED_MAX] or UNSET,
     )

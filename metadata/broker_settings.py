@@ -30,7 +30,7 @@ OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follow
 OF_TOPICS_ONLY: Final = frozenset({"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"})
 NOT_BROKER_WIDE: Final = OF_REPLICAS | OF_TOPICS_ONLY | {MIRROR_SOURCE}
 THREADS: Final = "One event loop serves all clients."
-NO_REMOTE_STORAGE: Final = "There is no remote storage."
+NO_STORE_TUNING: Final = "Uploads and downloads have no such pool, cache, limit or timeout."
 NO_LOGINS: Final = "There is no Kerberos, and brokers know each other by their certificates."
 NO_JAVA: Final = "It chooses a part of Java."
 NO_TUNING: Final = "Coordinators and the cleaner have no such buffer or interval."
@@ -135,15 +135,17 @@ _ALL: Final = (
     _ignored("num.recovery.threads.per.data.dir", 2, THREADS),
     _ignored("num.replica.fetchers", 1, "A broker follows each other broker with one fetcher."),
     _ignored("replica.alter.log.dirs.io.max.bytes.per.second", MAX_INT64, "No replica moves between log directories."),
-    *_without_feature(NO_REMOTE_STORAGE, ConfigType.BOOLEAN, {"follower.fetch.last.tiered.offset.enable": "false"}),
-    *_without_feature(NO_REMOTE_STORAGE, ConfigType.INT, {
+    *_without_feature("A new replica copies what is on its leader's disk.", ConfigType.BOOLEAN, {
+        "follower.fetch.last.tiered.offset.enable": "false",
+    }),
+    *_without_feature(NO_STORE_TUNING, ConfigType.INT, {
         "remote.fetch.max.wait.ms": "500",
         "remote.log.manager.copier.thread.pool.size": "10",
         "remote.log.manager.expiration.thread.pool.size": "10",
         "remote.log.manager.follower.thread.pool.size": "2",
         "remote.log.reader.threads": "10",
     }),
-    *_without_feature(NO_REMOTE_STORAGE, ConfigType.LONG, {
+    *_without_feature(NO_STORE_TUNING, ConfigType.LONG, {
         "remote.list.offsets.request.timeout.ms": "30000",
         "remote.log.index.file.cache.total.size.bytes": str(1 << 30),
         "remote.log.manager.copy.max.bytes.per.second": str(MAX_INT64),

@@ -18,6 +18,7 @@ from metadata.access.access_state import NO_ACCESS_STATE, StoredAccess
 from metadata.answers import AdminAnswer, AnswerWindow
 from metadata.commands import Proposal
 from metadata.image import Broker, Configs, Image, Timelines, Topic
+from metadata.remote.remote_state import NO_REMOTE_STATE, RemoteState
 from metadata.requests import Envelope
 from wire.errors import ErrorCode, RefusedError
 
@@ -54,6 +55,7 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Left out before metadata version 3."""
     timelines: Timelines | UnsetType = UNSET
     quorum_id: UUID | UnsetType = UNSET
+    remote: RemoteState | UnsetType = UNSET
     """These are left out before metadata version 4."""
 
 
@@ -139,6 +141,7 @@ def encode_snapshot(image: Image) -> bytes:
             transaction_version=image.transaction_version if image.has_transactions else UNSET,
             timelines=image.timelines or UNSET,
             quorum_id=image.quorum_id or UNSET,
+            remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -173,6 +176,7 @@ def decode_snapshot(data: bytes) -> Image:
         transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
         timelines=() if parts.timelines is UNSET else parts.timelines,
         quorum_id=None if parts.quorum_id is UNSET else parts.quorum_id,
+        remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
     )
 
 

@@ -31,6 +31,7 @@ from metadata.image import (
     Listeners,
 )
 from metadata.integers import MAX_INT32
+from metadata.remote.remote_changes import RemoteChange
 
 JoiningEpochs = Annotated[
     tuple[tuple[bounds.BrokerIdField, bounds.EpochField], ...], Meta(max_length=bounds.MAX_REPLICAS)
@@ -243,6 +244,13 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
         return f"SetMetadataVersion(expected_version={self.expected_version}, version={self.version})"
 
 
+class ChangeRemote(_Command, frozen=True, kw_only=True):
+    """Change what the image says about the cluster's store."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    change: RemoteChange
+
+
 class AlterUser(_Command, frozen=True, kw_only=True):
     """Change the credentials of a user, who is deleted with the last one. `replaces`: those not named are deleted.
 
@@ -331,6 +339,7 @@ Command: TypeAlias = (
     | AlterBrokerConfigs
     | AlterGroupConfigs
     | SetMetadataVersion
+    | ChangeRemote
     | AlterUser
     | AlterAcls
     | AlterClientQuotas

@@ -33,6 +33,7 @@ class Delta(Struct, frozen=True, kw_only=True):
     metadata_version_changed: bool = False
     replication_throttle_changed: bool = False
     broker_configs_changed: bool = False
+    remote_changed: bool = False
     access_changed: bool = False
     transaction_version_changed: bool = False
 
@@ -65,6 +66,7 @@ class Delta(Struct, frozen=True, kw_only=True):
             metadata_version_changed=self.metadata_version_changed or later.metadata_version_changed,
             replication_throttle_changed=self.replication_throttle_changed or later.replication_throttle_changed,
             broker_configs_changed=self.broker_configs_changed or later.broker_configs_changed,
+            remote_changed=self.remote_changed or later.remote_changed,
             access_changed=self.access_changed or later.access_changed,
             transaction_version_changed=self.transaction_version_changed or later.transaction_version_changed,
         )
@@ -94,6 +96,7 @@ class Delta(Struct, frozen=True, kw_only=True):
                 before.replication_throttle_bytes_per_s != after.replication_throttle_bytes_per_s
             ),
             broker_configs_changed=before.broker_configs != after.broker_configs,
+            remote_changed=before.remote != after.remote,
             access_changed=before.access != after.access,
             transaction_version_changed=before.transaction_version != after.transaction_version,
         )

@@ -15,6 +15,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, AccessState
 from metadata.answers import Answer, AnswerWindow, OutcomeUnknownAnswer
+from metadata.remote.remote_state import NO_REMOTE_STATE, RemoteState
 
 FIRST_METADATA_VERSION = 1
 ACCESS_METADATA_VERSION = 2
@@ -199,6 +200,8 @@ class Image(Struct, frozen=True, kw_only=True):
     quorum_id: UUID | None = None
     """Random, and another one after each recovery, which may give epochs and numbers of the former quorum a second
     time. None before metadata version 4."""
+    remote: RemoteState = NO_REMOTE_STATE
+    """What the cluster's store has."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -223,6 +226,7 @@ class Image(Struct, frozen=True, kw_only=True):
         transaction_version: int = 0,
         timelines: Timelines = (),
         quorum_id: UUID | None = None,
+        remote: RemoteState = NO_REMOTE_STATE,
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -243,6 +247,7 @@ class Image(Struct, frozen=True, kw_only=True):
             transaction_version=transaction_version,
             timelines=timelines,
             quorum_id=quorum_id,
+            remote=remote,
         )
 
     @property

@@ -8,7 +8,7 @@ older controller.
 from typing import Annotated, ClassVar, Literal, TypeAlias
 from uuid import UUID
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from metadata import bounds
 from metadata.access.access_state import AccessControl
@@ -28,6 +28,7 @@ from metadata.image import (
     Endpoint,
     Listeners,
 )
+from metadata.remote.remote_changes import RemoteChange
 
 RequestedReplicas = Annotated[tuple[bounds.SignedInt32Field, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 RequestedConfigs = Annotated[tuple["ConfigChange", ...], Meta(max_length=bounds.MAX_CONFIGS)]
@@ -53,7 +54,7 @@ class CreateTopicRequest(_Request, frozen=True, kw_only=True):
     """Create a topic. A count of None means the cluster's default.
 
     `replicas_assignments`: the broker ids of each partition, the preferred leader first; they replace both counts.
-    `internal`: for topics of the cluster itself, never set by a client.
+    `internal`: for topics of the cluster itself, never set by a client. `topic_id`: only for a take-over.
     """
 
     name: bounds.RequestedNameField
@@ -65,6 +66,7 @@ class CreateTopicRequest(_Request, frozen=True, kw_only=True):
     configs: RequestedConfigs = ()
     validate_only: bool = False
     internal: bool = False
+    topic_id: UUID | UnsetType = UNSET
 
 
 class DeleteTopicRequest(_Request, frozen=True, kw_only=True):
@@ -287,6 +289,13 @@ class SetReplicationThrottleRequest(_Request, frozen=True, kw_only=True):
     bytes_per_s: bounds.BytesPerSecondField | None
 
 
+class ChangeRemoteRequest(_Request, frozen=True, kw_only=True):
+    """Change what the image says about the cluster's store; only nodes send it."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    change: RemoteChange
+
+
 class AlterUserRequest(_Request, frozen=True, kw_only=True):
     """Change the credentials of a user, who is deleted with the last one. `replaces`: those not named are deleted.
 
@@ -337,6 +346,7 @@ DecidedRequest: TypeAlias = (
     | ElectLeadersRequest
     | AllocateProducerIdsRequest
     | SetReplicationThrottleRequest
+    | ChangeRemoteRequest
     | AlterUserRequest
     | AlterAclsRequest
     | AlterClientQuotasRequest

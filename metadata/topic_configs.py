@@ -1,8 +1,8 @@
 """The topic settings: Kafka's names, types and bounds, our defaults, validation, and the value in force.
 
 The value in force is the topic's own, else the broker-wide one, else the default. Every setting of Kafka is accepted,
-so that Kafka's tools can copy topics; the documentation of a setting without effect says so. Values that promise what
-brokers do not do are refused. Invariant: `validate` returns canonical text that readers parse without checks.
+so that Kafka's tools can copy topics; the documentation of a setting without effect says so.
+Invariant: `validate` returns canonical text that readers parse without checks.
 """
 
 import re
@@ -62,8 +62,6 @@ class TopicConfig:
     """The pattern of the items of a list without `choices`; `*` and an empty list are valid too."""
     has_effect: bool = True
     """False for settings that brokers accept and ignore."""
-    only_default_because: str = ""
-    """Why every other value than the default is refused; empty if others are allowed."""
 
     @property
     def allowed(self) -> str:
@@ -141,14 +139,13 @@ def _ignored(config: TopicConfig) -> TopicConfig:
     return replace(config, has_effect=False, documentation=f"Accepted without effect. {config.documentation}")
 
 
-def _flag(name: str, broker_key: str, documentation: str, *, only_default_because: str = "") -> TopicConfig:
+def _flag(name: str, broker_key: str, documentation: str) -> TopicConfig:
     return TopicConfig(
         name=name,
         type=ConfigType.BOOLEAN,
         default="false",
         broker_key=broker_key,
         documentation=documentation,
-        only_default_because=only_default_because,
     )
 
 
@@ -190,10 +187,10 @@ _CONFIGS: Final = (
     _number("index.interval.bytes", "4096", "log.index.interval.bytes", (0, MAX_INT32),
             "How many bytes of log one entry of the offset index covers."),
     _ignored(_throttled("leader")),
-    _ignored(_number("local.retention.bytes", "-2", "log.local.retention.bytes", (-2, MAX_INT64),
-                     "There is no remote storage: `retention.bytes` decides.")),
-    _ignored(_number("local.retention.ms", "-2", "log.local.retention.ms", (-2, MAX_INT64),
-                     "There is no remote storage: `retention.ms` decides.")),
+    _number("local.retention.bytes", "-2", "log.local.retention.bytes", (-2, MAX_INT64),
+            "How much of a partition stays on the disks once the store has it; -2: as `retention.bytes`."),
+    _number("local.retention.ms", "-2", "log.local.retention.ms", (-2, MAX_INT64),
+            "How long records stay on the disks once the store has them; -2: as `retention.ms`."),
     _number("max.compaction.lag.ms", _FOREVER, "log.cleaner.max.compaction.lag.ms", (1, MAX_INT64),
             "Compact a log with older records, whatever `min.cleanable.dirty.ratio` says; segments end at this age."),
     _number("max.message.bytes", "1048588", "message.max.bytes", (0, MAX_INT32),
@@ -218,10 +215,12 @@ _CONFIGS: Final = (
                 documentation="What the topic is being restored from; until `kraft restore` deletes the setting, "
                 "the topic is read-only. Only a new topic can get it."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
-    _ignored(_flag("remote.log.copy.disable", "remote.log.copy.disable", "There is no remote storage.")),
-    _ignored(_flag("remote.log.delete.on.disable", "remote.log.delete.on.disable", "There is no remote storage.")),
-    _ignored(_flag("remote.storage.enable", "remote.storage.enable", "There is no remote storage: `true` is refused.",
-                   only_default_because="brokers keep all records on their own disks")),
+    _flag("remote.log.copy.disable", "remote.log.copy.disable",
+          "Copy no more records to the store; those that it has can still be read."),
+    _flag("remote.log.delete.on.disable", "remote.log.delete.on.disable",
+          "Allow `remote.storage.enable=false`, which deletes the topic's records in the store."),
+    _flag("remote.storage.enable", "remote.storage.enable",
+          "Copy the records to the cluster's store. A new topic gets the value of `log.remote.storage.enable`."),
     _number("retention.bytes", "-1", "log.retention.bytes", (-1, MAX_INT64),
             "Drop the oldest segments of a partition above this size; -1: no limit."),
     _number("retention.ms", _WEEK_MS, "log.retention.ms", (-1, MAX_INT64),
@@ -288,11 +287,6 @@ def validate_value(config: TopicConfig, text: str) -> str:
         shown = text if len(text) <= 60 else text[:60] + "..."
         raise RefusedError(
             ErrorCode.INVALID_CONFIG, f"config {config.name!r} can't be {shown!r}: it must be {config.allowed}"
-        )
-    if config.only_default_because and value != config.default:
-        raise RefusedError(
-            ErrorCode.INVALID_CONFIG,
-            f"config {config.name!r} can't be {value!r}: {config.only_default_because}; leave it {config.default}",
         )
     return value
 

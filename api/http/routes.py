@@ -11,6 +11,7 @@ from api.http.route_tables import (
     instances,
     overviews,
     records,
+    remote_storage,
     replication,
     topics,
     transactions,
@@ -22,5 +23,5 @@ from api.http.routing.route import Route
 def routes() -> list[Route]:
     """Return the routes in the order of matching: those that clients call most often come first."""
     early = (records, topics, clusters, brokers, replication, groups)
-    tables = (*early, overviews, transactions, access, copying, instances, v2, documents, console)
+    tables = (*early, overviews, transactions, access, copying, remote_storage, instances, v2, documents, console)
     return [route for table in tables for route in table.routes()]

@@ -47,6 +47,7 @@ _DERIVED_FIELDS: Final = {
     "transaction.state.log.replication.factor": "groups.topic_replication_factor",
     "socket.request.max.bytes": "socket_request_max_bytes",
     "http.body.max.bytes": "http_body_max_bytes",
+    "log.remote.storage.enable": "remote.stores_new_topics",
 }
 """Settings whose default depends on other settings, with the field of `NodeConfig` that has the result."""
 

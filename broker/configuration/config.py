@@ -33,6 +33,7 @@ from broker.configuration.units import without_unit
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
 
 ENVIRONMENT_PREFIX: Final = "KAFKA_"
+STORE_URL: Final = "remote.storage.url"
 
 
 def load_config(
@@ -86,6 +87,8 @@ def _read_settings(
         if len(stated.written) > 1 and stated.written[0] == stated.written[-1] and stated.written[0] in "\"'":
             warnings.append(f"{key} ({stated.source}): the quotes are part of the value, as in Java")
         has_paths = key not in others and (key in PATH_KEYS or is_path(key))
+        if key == STORE_URL and key not in others and setting.value and ":" not in setting.value:
+            setting = setting._replace(value=os.path.normpath(folder / setting.value))
         found.append(_with_paths_from(folder, setting) if has_paths else setting)
     return found
 

@@ -38,7 +38,7 @@ def refuse(setting: Setting, reason: str) -> ConfigError:
 
 def shown(setting: Setting) -> str:
     """The setting and its source for a message, without a value that may have a secret."""
-    is_secret = _SECRET_KEY.search(setting.key) or (setting.key.endswith(".url") and "@" in setting.value)
+    is_secret = _SECRET_KEY.search(setting.key) or (setting.key.endswith(".url") and re.search("[@?]", setting.value))
     return f"{setting.key}{'' if is_secret else f'={setting.value}'} ({setting.source})"
 
 

@@ -24,7 +24,7 @@ from broker.configuration.config_values import (
 from broker.configuration.declaration import Key, declared_keys
 from broker.configuration.listener_keys import LISTENER_KEYS
 from broker.configuration.node_config import PARTS, NodeConfig
-from metadata.broker_settings import DYNAMIC_SETTINGS
+from metadata.broker_settings import DYNAMIC_SETTINGS, OF_TOPICS_ONLY
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import MIRROR_SOURCE, TOPIC_CONFIGS, TopicConfig, canonical
 
@@ -166,6 +166,7 @@ def _topic_value(config: TopicConfig, text: str) -> str:
     return value
 
 
+_WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect and one.name not in OF_TOPICS_ONLY]
 KEYS: Final = {
     key.name: key
     for key in (
@@ -174,7 +175,7 @@ KEYS: Final = {
         *_TOKENS,
         *declared_keys(NodeConfig),
         *(key for part, settings in PARTS.items() for key in declared_keys(settings, part)),
-        *(key for config in TOPIC_CONFIGS.values() if config.has_effect for key in _topic_default_keys(config)),
+        *(key for config in _WITH_DEFAULTS for key in _topic_default_keys(config)),
     )
 }
 

@@ -65,6 +65,7 @@ def assemble(
     fields |= {part: settings(**values.get(part, {})) for part, settings in PARTS.items()}
     config = _with_internal_replicas(NodeConfig(**fields), values)
     config = _with_request_bounds(config, values)
+    config = _with_stored_topics(config, settings)
     _check_tls(config, warnings)
     _check_reach(config, warnings)
     _check_tokens(config, settings, warnings)
@@ -274,6 +275,15 @@ def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> No
     if "topic_replication_factor" not in values.get("transactions", {}):
         transactions = replace(transactions, topic_replication_factor=groups.topic_replication_factor)
     return replace(config, groups=groups, transactions=transactions)
+
+
+def _with_stored_topics(config: NodeConfig, settings: Mapping[str, Setting]) -> NodeConfig:
+    """New topics are stored by default only if there is a store."""
+    if config.remote.url or not config.remote.stores_new_topics:
+        return config
+    if (setting := settings.get("log.remote.storage.enable")) is not None:
+        raise refuse(setting, "there is no store; set remote.storage.url too")
+    return replace(config, remote=replace(config.remote, stores_new_topics=False))
 
 
 def _with_request_bounds(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:

@@ -16,5 +16,7 @@ def controller_settings_of(config: NodeConfig) -> ControllerSettings:
             default_partitions_count=config.num_partitions,
             default_replication_factor=config.default_replication_factor,
             broker_defaults=config.topic_defaults,
+            has_store=bool(config.remote.url),
+            stores_new_topics=config.remote.stores_new_topics,
         ),
     )

@@ -33,6 +33,7 @@ from broker.configuration.part_settings import (
     QuotaSettings,
     TransactionSettings,
 )
+from broker.configuration.store_settings import RemoteSettings
 from broker.configuration.tls_choice import TlsChoice
 from metadata.integers import MAX_INT32, MAX_INT64
 
@@ -60,6 +61,7 @@ PARTS: Final = {
     "fetching": FetchingSettings,
     "cleaning": CleaningSettings,
     "quotas": QuotaSettings,
+    "remote": RemoteSettings,
     "tokens": TokenSettings,
 }
 """Fields of `NodeConfig` that hold the settings of a part."""
@@ -263,6 +265,7 @@ class NodeConfig:
     )
     cleaning: CleaningSettings = field(default_factory=CleaningSettings)
     quotas: QuotaSettings = field(default_factory=QuotaSettings)
+    remote: RemoteSettings = field(default_factory=RemoteSettings)
     producer_id_expiration_ms: int = dynamic_setting("producer.id.expiration.ms")
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # by topic key, as text; only what is set
     stated: Mapping[str, str] = field(default_factory=dict)  # all settings that are set, by key, as text

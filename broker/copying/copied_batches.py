@@ -14,7 +14,7 @@ from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batch
 from wire.records import invalid
 
 if TYPE_CHECKING:
-    from broker.node import Node
+    from broker.controller.producer_ids import ProducerIds
     from broker.replication.replica import Replica
 
 WAIT_MS: Final = 10_000
@@ -68,15 +68,17 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
     return await replica.append_copied(buffer, checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
 
 
-async def end_log_at(node: Node, replica: Replica, end_offset: int, *, expected_offset: int) -> int:
+async def end_log_at(
+    replica: Replica, end_offset: int, *, expected_offset: int, producer_ids: ProducerIds, now_ms: int
+) -> int:
     """As `append_batches`, with a marker before `end_offset` unless the log ends there.
 
     Readers skip a marker, whereas kafka-go fails on an empty batch.
     """
     if end_offset == expected_offset:
         return await append_batches(replica, b"", expected_offset=expected_offset)
-    producer = await node.producer_ids.allocate()
-    marker = build_marker(Marker(*producer, commits=True, coordinator_epoch=0), timestamp_ms=node.clock.wall_ms())
+    producer = await producer_ids.allocate()
+    marker = build_marker(Marker(*producer, commits=True, coordinator_epoch=0), timestamp_ms=now_ms)
     stamp(marker, 0, base_offset=end_offset - 1, leader_epoch=0)
     batches = [RecordBatch(marker, 0)]
     return await replica.append_copied(marker, batches, expected_offset=expected_offset, timeout_ms=WAIT_MS)

@@ -12,9 +12,11 @@ from broker.health.trouble_reasons import (
     NodeView,
     full_disk_reasons,
     known_full_disks,
+    known_store_reports,
     quorum_reasons,
     running_brokers,
     set_aside_notices,
+    store_reasons,
     trouble_reasons,
 )
 from metadata import topic_configs
@@ -51,6 +53,8 @@ class Health:
     """All their replicas are on the same machine, although brokers on others are in service."""
     notices: list[str] = field(default_factory=list)
     """What an operator should know, although nothing is wrong now."""
+    bytes_waiting_for_store: int | None = None
+    """None while no topic is stored."""
 
 
 def health_of(
@@ -67,6 +71,7 @@ def health_of(
     """
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
     full_disks = known_full_disks(troubles, view)
+    stores = known_store_reports(troubles, view)
     found = _Survey(image, troubles, {disk.broker_id for disk in full_disks})
     for topic in sorted(image.topics.values(), key=lambda topic: (topic.name in INTERNAL_TOPICS, topic.name)):
         minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
@@ -77,6 +82,7 @@ def health_of(
         *trouble_reasons(troubles),
         *full_disk_reasons(full_disks),
         *found.reasons(),
+        *store_reasons(stores),
         *disk_reasons,
     ]
     if view.standstill is not None:
@@ -92,7 +98,8 @@ def health_of(
         found.reassigning,
         found.offline_replicas,
         found.on_one_machine,
-        set_aside_notices(troubles, view),
+        [*set_aside_notices(troubles, view), *(notice for one in stores for notice in one.notices)],
+        sum(one.waiting_bytes for one in stores) if stores else None,
     )
 
 

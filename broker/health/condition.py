@@ -14,7 +14,15 @@ from broker.controller.controller_session import ControllerSession
 from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
-from metadata.broker_reports import NAMED_MAX, NO_TROUBLES, BrokerReport, FullDisk, HangingTransactions, SetAsideRecords
+from metadata.broker_reports import (
+    NAMED_MAX,
+    NO_TROUBLES,
+    BrokerReport,
+    FullDisk,
+    HangingTransactions,
+    SetAsideRecords,
+    StoreReport,
+)
 from metadata.deciding.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
@@ -36,6 +44,7 @@ class Condition:
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
+        store: Callable[[], StoreReport | None] = lambda: None,
         refusal: Callable[[], str | None] = lambda: None,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
@@ -49,6 +58,7 @@ class Condition:
         self._hanging_transactions = hanging_transactions
         self._full_disks = full_disks
         self._set_aside = set_aside
+        self._store = store
         self._refusal = refusal
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
@@ -68,6 +78,7 @@ class Condition:
             hanging_transactions=self._hanging_transactions(),
             full_disks=full_disks if reports_disks else UNSET,
             set_aside=self._set_aside(),
+            store=self._store() or UNSET,
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
@@ -85,6 +96,7 @@ class Condition:
             troubles=self._troubles,
             full_disks=self._full_disks(),
             set_aside=self._set_aside(),
+            store=self._store(),
             standstill=self.standstill(),
         )
 

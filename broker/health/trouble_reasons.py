@@ -7,7 +7,15 @@ disk.
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
-from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, FullDisk, HangingCause, SetAsideRecords, full_disks_of
+from metadata.broker_reports import (
+    NO_TROUBLES,
+    ClusterTroubles,
+    FullDisk,
+    HangingCause,
+    SetAsideRecords,
+    StoreReport,
+    full_disks_of,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,6 +33,8 @@ class NodeView:
     """The node's own, which it knows without a controller."""
     set_aside: Collection[SetAsideRecords] = ()
     """The node's own too."""
+    store: StoreReport | None = None
+    """The node's own; None while no topic is stored."""
     standstill: str | None = None
     """Why the node serves nothing until an operator acts."""
 
@@ -68,6 +78,21 @@ def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk
     """The full disks of this node, and those of the others by `troubles`."""
     others = (disk for disk in full_disks_of(troubles) if disk.broker_id != view.node_id)
     return sorted((*view.full_disks, *others), key=lambda disk: disk.broker_id)
+
+
+def known_store_reports(troubles: ClusterTroubles, view: NodeView) -> list[StoreReport]:
+    others = [one for one in troubles.stores or () if one.broker_id != view.node_id]
+    return sorted([*others, *([view.store] if view.store else [])], key=lambda one: one.broker_id)
+
+
+def store_reasons(reports: Iterable[StoreReport]) -> Iterator[str]:
+    """Each trouble once, with the nodes that have it."""
+    nodes: dict[str, list[str]] = {}
+    for report in reports:
+        for trouble in report.troubles:
+            nodes.setdefault(trouble, []).append(str(report.broker_id))
+    for trouble, node_ids in nodes.items():
+        yield f"the store, for {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
 
 
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[str]:

@@ -7,6 +7,7 @@ from typing import Final
 
 from broker.clock import Clock
 from broker.configuration.part_settings import FetchingSettings
+from broker.replication.replica import Replica
 from broker.replication.throttle import ReplicationThrottle
 from wire.connection import ReceiveBuffers
 
@@ -26,5 +27,7 @@ class FetchSettings:
     secret: Callable[[], bytes]
     """The secret of the cluster; empty before metadata version 2."""
     bounds: FetchingSettings
+    has_producers: Callable[[Replica, int], bool] = lambda _replica, _leader_id: True
+    """Whether an empty tiered log knows the producers before its start; if not, the leader is asked for them (S13)."""
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

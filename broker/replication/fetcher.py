@@ -48,6 +48,7 @@ from wire.messages.fetch import (
 FETCH_VERSION: Final = 17
 SLICE_S: Final = 0.005
 RECONNECT_S_MAX: Final = 1.0
+PRODUCERS_POLL_S: Final = 0.05
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
 SESSION_ERRORS: Final = frozenset(
@@ -347,6 +348,9 @@ class LeaderFetcher:
                 self._wait(key, now_s + throttled_s)
                 continue
             try:
+                if self._awaits_producers(followed):
+                    self._wait(key, now_s + PRODUCERS_POLL_S)
+                    continue
                 followed.asked = followed.core.fetch_position(followed.replica.log)
             except RefusedError as refused:
                 # The disk can't be read, maybe only for lack of file descriptors: the others go on (S19).
@@ -358,6 +362,14 @@ class LeaderFetcher:
                 self._session.drop(key)
             else:
                 self._session.want(key, followed.asked)
+
+    def _awaits_producers(self, followed: FollowedPartition) -> bool:
+        replica, log = followed.replica, followed.replica.log
+        is_empty = log.config.is_tiered and log.log_start_offset == log.log_end_offset
+        if not is_empty or self._settings.has_producers(replica, self.leader_id):
+            return False
+        followed.asked = None
+        return True
 
     def _request(self, asked: SessionRequest) -> FetchRequest:
         settings = self._settings

@@ -6,16 +6,25 @@ synced, and answered when the high watermark passes it. Invariants:
 - S4/S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
   append still succeeds if the next leader has the batch and commits it. Otherwise its outcome is unknown, not failed
   (S15).
+- R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
 """
 
+import asyncio
 from contextlib import suppress
 from typing import Final
 
-from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, read_only_error
+from broker.errors import (
+    ExpectedOffsetError,
+    MirrorStateError,
+    OutcomeUnknownError,
+    StoreUnavailableError,
+    read_only_error,
+)
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetched import Fetched
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
 from broker.replication.replica_role import ReplicaRole
+from broker.replication.stored_records import StoredRead, freed_newest_ms
 from broker.replication.write_admission import check_write
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
@@ -29,6 +38,9 @@ __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
 ACKS_ALL: Final = -1
+STORE_WAIT_MS: Final = 8_000
+"""How long a read waits for the store. A download goes on after that, so that the next read finds it."""
+STORE_POLL_S: Final = 0.5
 
 
 class Replica(ReplicaRole):
@@ -213,10 +225,17 @@ class Replica(ReplicaRole):
         """Whole batches, starting with the one that holds `offset`; at least one if there is one.
 
         Waits up to `timeout_ms` for `min_bytes`, unless a maximum or the end of a segment limits the answer.
-        Raises RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds) or NOT_LEADER_OR_FOLLOWER.
+        Raises RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER,
+        or `StoreUnavailableError`: it also waits for the store, since an empty answer would mean the end.
         """
         fetched = self.fetch_now(offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets)
-        deadline_ms = self._context.clock.monotonic_ms() + timeout_ms
+        began_ms = self._context.clock.monotonic_ms()
+        while fetched.slice.next_offset <= offset < self.log.log_start_offset:
+            await self._wait_for_download(began_ms + STORE_WAIT_MS)
+            fetched = self.fetch_now(
+                offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets
+            )
+        deadline_ms = began_ms + timeout_ms
         while len(fetched.slice.data) < min(min_bytes, max_bytes):
             if fetched.slice.next_offset < (fetched.last_stable_offset if committed_only else fetched.high_watermark):
                 break
@@ -224,10 +243,23 @@ class Replica(ReplicaRole):
             threshold = max(self.high_watermark, offset) + 1
             if not await self._wait_for_more(threshold, left_ms):
                 break
-            fetched = self.fetch_now(
-                offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets
+            fetched = await self.fetch(
+                offset, max_bytes=max_bytes, min_bytes=0, committed_only=committed_only, max_offsets=max_offsets
             )
         return fetched
+
+    async def _wait_for_download(self, deadline_ms: float) -> None:
+        if self._context.clock.monotonic_ms() >= deadline_ms:
+            raise StoreUnavailableError.of_slow_store(self.name)
+        purgatory, changed = self._context.purgatory, asyncio.Event()
+        watcher = changed.set
+        timer = asyncio.get_running_loop().call_later(STORE_POLL_S, watcher)
+        purgatory.watch(self.high_watermark_key, watcher)
+        try:
+            await changed.wait()
+        finally:
+            timer.cancel()
+            purgatory.unwatch(self.high_watermark_key, watcher)
 
     async def _wait_for_more(self, threshold: int, timeout_ms: float) -> bool:
         try:
@@ -250,7 +282,8 @@ class Replica(ReplicaRole):
         """The records from `offset` up to the high watermark, without waiting; an epoch of -1 is not checked.
 
         `committed_only`: up to the last stable offset, with the aborted transactions (see `visible_batches`).
-        `max_offsets`: end with the batch that reaches so far beyond `offset`.
+        `max_offsets`: end with the batch that reaches so far beyond `offset`. Records that are only in the store come
+        with a later call, after `high_watermark_key` has changed.
         Raises RefusedError as `fetch`, and FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
         """
         leader = self._require_leader(current_leader_epoch)
@@ -259,11 +292,26 @@ class Replica(ReplicaRole):
             end = leader.end_of_epoch(log, last_fetched_epoch)
             if end.epoch < last_fetched_epoch or end.end_offset < offset:
                 return self._empty(offset, end)
-        if not log.log_start_offset <= offset <= log.log_end_offset:
-            refused = OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.high_watermark)
-            raise refused if offset < log.log_start_offset else self._context.as_client_error(refused, self.name)
+        earliest = self.earliest_offset
+        if not earliest <= offset <= log.log_end_offset:
+            refused = OffsetOutOfRangeError(offset, earliest=earliest, latest=log.high_watermark)
+            raise refused if offset < earliest else self._context.as_client_error(refused, self.name)
         upper_offset = log.readable_end_offset(committed_only=committed_only)
-        return self._read(
+        if offset < log.log_start_offset:
+            found, aborted = self.store.read(
+                StoredRead(
+                    log, leader.leader_epoch, offset, max_bytes, upper_offset, at_least_one, max_offsets,
+                    self.announce_change,
+                )
+            )  # fmt: skip
+            if found.data or found.next_offset < log.log_start_offset:
+                self.counts.fetches += 1
+                listed = aborted if committed_only else ()
+                return Fetched(
+                    found, log.high_watermark, earliest, log.log_end_offset, None, log.last_stable_offset, listed
+                )
+            offset = found.next_offset
+        fetched = self._read(
             offset,
             max_bytes,
             upper_offset=upper_offset,
@@ -272,6 +320,7 @@ class Replica(ReplicaRole):
             skips_empty=True,
             max_offsets=max_offsets,
         )
+        return fetched if earliest == log.log_start_offset else fetched._replace(log_start_offset=earliest)
 
     def fetch_as_follower(
         self,
@@ -338,10 +387,30 @@ class Replica(ReplicaRole):
         return self._require_leader(current_leader_epoch).end_of_epoch(self.log, leader_epoch)
 
     def offset_for_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:
-        """The first readable record at or after `timestamp_ms` (ListOffsets); None if there is none."""
+        """The first readable record of the log at or after `timestamp_ms`; None if there is none.
+
+        The store is left out: see `find_timestamp`.
+        """
         self._require_leader()
         upper_offset = self.log.readable_end_offset(committed_only=committed_only)
         return self.log.offset_for_timestamp(timestamp_ms, upper_offset=upper_offset)
+
+    def may_be_in_store(self, timestamp_ms: int) -> bool:
+        """Whether a record at or after this time may be below the log's start."""
+        if not self.log.config.is_tiered:
+            return False
+        newest_ms = freed_newest_ms(self.log, self.store.stored(self.log))
+        return newest_ms is None or newest_ms >= max(timestamp_ms, 0)
+
+    async def find_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:
+        """The partition's first readable record at or after `timestamp_ms` (ListOffsets); raises as `fetch`."""
+        searched_to = 0
+        while searched_to < self.log.log_start_offset and self.may_be_in_store(timestamp_ms):
+            self._require_leader()
+            searched_to = self.log.log_start_offset  # it may move during the search
+            if (found := await self.store.find_timestamp(self.log, timestamp_ms)) is not None:
+                return found
+        return self.offset_for_timestamp(timestamp_ms, committed_only=committed_only)
 
     def _read(
         self,

@@ -14,6 +14,7 @@ from broker.clock import Clock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
 from broker.replication.leader import EpochInService
+from broker.replication.stored_records import StoredRecords
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
 from metadata.requests import InSyncReplicasChange
@@ -67,6 +68,8 @@ class ReplicaContext:
     """Whether the controller can't have fenced this broker (`ControllerSession.is_live`)."""
     on_set_aside: Callable[[], None] = lambda: None
     """Records were set aside for good (S21)."""
+    store: StoredRecords | None = None
+    """Needed for the replicas of tiered logs."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:

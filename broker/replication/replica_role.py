@@ -13,6 +13,7 @@ from broker.event_log import logger
 from broker.replication.disk_suspicion import DiskSuspicion
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import ReplicaContext
+from broker.replication.stored_records import StoredRecords, earliest_offset
 from broker.replication.write_admission import is_cut_off
 from logstore.partition_log import PartitionLog
 from logstore.set_aside import permanent_place, tail_place
@@ -99,7 +100,15 @@ class ReplicaRole:
 
     @property
     def earliest_offset(self) -> int:
-        return self.log.log_start_offset
+        """The start that clients see, which for a tiered log may be in the store."""
+        log = self.log
+        return earliest_offset(log, self.store.stored(log)) if log.config.is_tiered else log.log_start_offset
+
+    @property
+    def store(self) -> StoredRecords:
+        store = self._context.store
+        assert store is not None, f"{self.name} is stored, on a broker without a store"
+        return store
 
     @property
     def end_once_synced(self) -> int:
@@ -159,7 +168,7 @@ class ReplicaRole:
             self._context.counts.on_in_sync_replicas(len(leader.in_sync_replicas), len(state.in_sync_replicas))
             leader.on_partition_change(state, min_in_sync_replicas=min_in_sync_replicas)
             self._show_high_watermark(leader)
-            self._context.purgatory.advance(self.high_watermark_key, self.high_watermark)  # the log start may differ
+            self.announce_change()
             self._context.on_in_sync_change_wanted(self)  # another one may be due since the last request
             return
         self.resign()
@@ -242,6 +251,19 @@ class ReplicaRole:
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         place = tail_place(self._context.clock.wall_ms()) if keeps_as_tail else None
         return self.log.truncate_fully_and_start_at(offset, place=place)
+
+    def start_at_stored_end(self, offset: int, *, start_offset: int) -> None:
+        """Give up a log that does not continue the store's records, and set aside what retention would keep (S21)."""
+        self.abandon()
+        log, end_offset = self.log, self.log.log_end_offset
+        place = permanent_place("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
+        if log.truncate_fully_and_start_at(offset, place=place) is not None:
+            logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=place)
+            self._context.on_set_aside()
+
+    def announce_change(self) -> None:
+        """Have waiting fetches read again, since the start has moved or a download has ended."""
+        self._context.purgatory.advance(self.high_watermark_key, self.log.high_watermark)
 
     def hold_writes(self) -> None:
         """Refuse writes for the rest of this leader epoch, so that the successor has every acknowledged record."""

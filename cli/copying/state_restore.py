@@ -71,12 +71,14 @@ def _acl_document(acl: Acl) -> dict[str, str]:
     }
 
 
-async def restore_settings(client: HttpClient, checkpoint: Checkpoint, present: Checkpoint) -> None:
+async def restore_settings(
+    client: HttpClient, checkpoint: Checkpoint, present: Checkpoint, *, has_store: bool = False
+) -> None:
     """Those of groups, and those of all brokers unless the cluster has other topics: a default could delete records."""
     settings = {
         key: value
         for key, value in checkpoint.settings.items()
-        if key not in present.settings and not key.startswith(STORE_SETTINGS)
+        if key not in present.settings and (has_store or not key.startswith(STORE_SETTINGS))
     }
     if settings and {topic.name for topic in present.topics} - {topic.name for topic in checkpoint.topics}:
         left_out = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))

@@ -53,7 +53,17 @@ class _Topic:
 class TopicRestore:
     """Call `check`, `write_records` and `open`, in this order."""
 
-    def __init__(self, client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> None:
+    def __init__(
+        self,
+        client: HttpClient,
+        store: Store,
+        checkpoint: Checkpoint,
+        choices: TopicChoices,
+        *,
+        may_be_complete: bool = False,
+    ) -> None:
+        """`may_be_complete`: a further step follows `open`, so an earlier run may have opened all topics."""
+        self._may_be_complete = may_be_complete
         self._client = client
         self._store = store
         self._checkpoint = checkpoint
@@ -120,7 +130,11 @@ class TopicRestore:
     def _were_opened(self, others: Sequence[_Topic]) -> bool:
         """Whether a run was cut short in `open`, which goes in order and begins when all records are written."""
         topics = self._topics
-        if len(others) == len(topics) or others != topics[: len(others)] or any(one.topic_id is None for one in topics):
+        if (
+            (len(others) == len(topics) and not self._may_be_complete)
+            or others != topics[: len(others)]
+            or any(one.topic_id is None for one in topics)
+        ):
             return False
         return all(
             self._end_of(topic, index) >= copy.end_offset

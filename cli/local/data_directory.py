@@ -2,7 +2,8 @@
 
 Layout: `kraft-data/cluster.json` and `kraft-data/node-1/` with server.properties, kraft.log, pid, meta.properties,
 metadata/ and data/. A secure cluster also has `kraft-data/security/` with its authority and the administrator's
-password. One `up`, `down` or `purge` at a time holds the folder's lock.
+password. `kraft-data/remote/` is the store of its topics with `remote.storage.enable`, unless it has another.
+One `up`, `down` or `purge` at a time holds the folder's lock.
 """
 
 import fcntl
@@ -22,6 +23,7 @@ from cli.terminal.failure import ExitCode, Failure
 FORMAT_VERSION: Final = 1
 HOST: Final = "127.0.0.1"
 STORED_FIELDS: Final = ("node_id", "http_port", "kafka_port", "peer_port", "is_voter")
+STORE_FOLDER: Final = "remote"
 ADMIN: Final = "admin"
 """The user that `kraft up --secure` creates, who may do everything."""
 
@@ -286,6 +288,8 @@ def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> None:
     for node in cluster.nodes:
         if node.directory.exists():
             shutil.rmtree(node.directory)
+    if (store := cluster.directory / STORE_FOLDER).is_dir() and not store.is_symlink():
+        shutil.rmtree(store)
     if cluster.secure is not None and cluster.security_directory.exists():
         shutil.rmtree(cluster.security_directory)
     (cluster.directory / "cluster.json").unlink()  # last: an interrupted purge can be repeated

@@ -11,10 +11,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from broker.configuration.config import ConfigError, load_config
+from broker.configuration.config import STORE_URL, ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file
 from broker.configuration.meta_properties import META_PROPERTIES, format_directory, new_cluster_id
-from cli.local.data_directory import LocalCluster, LocalNode, write_cluster
+from broker.configuration.store_settings import store_url
+from cli.local.data_directory import STORE_FOLDER, LocalCluster, LocalNode, write_cluster
 from cli.local.ports import free_node_ports, usual_ports
 from cli.local.secure_settings import secure_access, secure_settings
 from cli.terminal.failure import ExitCode, Failure
@@ -74,7 +75,7 @@ def form(cluster: LocalCluster, settings: Sequence[str]) -> None:
         cluster.directory.chmod(0o700)
     write_cluster(cluster)
     defaults = [f"{key}={value}" for key, value in cluster_defaults(len(cluster.nodes)).items()]
-    settings = normalise_settings([*defaults, *secure_settings(cluster), *as_written(settings)])
+    settings = normalise_settings([*defaults, *secure_settings(cluster), *as_written(with_store(settings))])
     if cluster.secure is not None:
         from cli.local.secure_formation import create_security  # noqa: PLC0415 - slow to import
 
@@ -87,6 +88,21 @@ def form(cluster: LocalCluster, settings: Sequence[str]) -> None:
         format_directory(
             node.directory, cluster_id=cluster.cluster_id, node_id=node.node_id, voter_directories=directories
         )
+
+
+def with_store(settings: Sequence[str]) -> list[str]:
+    """The settings with a store: a folder beside the nodes' own, for the topics that ask for it, unless they name one.
+
+    A relative path of the command line starts at the working directory, not at a node's file.
+    """
+    named = [
+        setting.partition("=")[2].strip() for setting in settings if setting.partition("=")[0].strip() == STORE_URL
+    ]
+    if not named:
+        is_in_environment = "KAFKA_REMOTE_STORAGE_URL" in os.environ
+        own = [f"{STORE_URL}=../{STORE_FOLDER}", "log.remote.storage.enable=false"]
+        return [*([] if is_in_environment else own), *settings]
+    return [*settings, f"{STORE_URL}={store_url(named[-1])}"]
 
 
 def with_free_ports(cluster: LocalCluster) -> LocalCluster:

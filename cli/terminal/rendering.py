@@ -171,3 +171,10 @@ def size(number_bytes: float) -> str:
             break
         number_bytes /= 1000
     return f"{number_bytes:.0f} {unit}" if unit == "B" else f"{number_bytes:.1f} {unit}"
+
+
+def duration(ms: int | None) -> str:
+    if ms is None:
+        return "-"
+    length_ms, unit = (3_600_000, "h") if ms >= 7_200_000 else (60_000, "min") if ms >= 120_000 else (1000, "s")
+    return f"{round(ms / length_ms, 1):g} {unit}"

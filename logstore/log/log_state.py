@@ -241,7 +241,7 @@ class LogState:
             point.position if point.segment_base_offset == segment.base_offset else 0
         )
         is_due = self.log_end_offset - self.synced_end_offset >= config.flush_messages
-        ends_soon = config.segment_bytes - segment.size_bytes < UNSYNCED_BYTES_MAX
+        ends_soon = config.roll_bytes - segment.size_bytes < UNSYNCED_BYTES_MAX
         if is_due or unsynced_bytes >= (UNSYNCED_BYTES_BEFORE_ROLL if ends_soon else UNSYNCED_BYTES_MAX):
             self._flusher.request(self)
         else:

@@ -23,21 +23,27 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from logstore.log.log_state import LogState
+    from logstore.log_config import Retention
     from logstore.segments.segment import Segment
 
 
 def expired_segments(log: LogState, now_ms: int) -> int:
     """The number of segments that retention may delete; all of them are below the high watermark."""
-    config = log.config
-    if not config.deletes_old_segments:
+    if not log.config.deletes_old_segments:
         return 0
-    surplus_bytes = log.size_bytes - config.retention_bytes if config.retention_bytes >= 0 else -1
+    return segments_beyond(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
+
+
+def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_offset: int) -> int:
+    """The number of first segments, all below `upper_offset`, that `retention` or the log's start lets go."""
+    age_ms, size_bytes = retention
+    surplus_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
     count = 0
     for segment in log.segments:
-        if segment.next_offset > log.high_watermark or not segment.size_bytes:
+        if segment.next_offset > upper_offset or not segment.size_bytes:
             break
         surplus_bytes -= segment.size_bytes
-        is_old = config.retention_ms >= 0 and now_ms - newest_record_ms(segment, config, now_ms) > config.retention_ms
+        is_old = age_ms >= 0 and now_ms - newest_record_ms(segment, log.config, now_ms) > age_ms
         if not is_old and surplus_bytes < 0 and segment.next_offset > log.log_start_offset:
             break
         count += 1

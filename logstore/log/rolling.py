@@ -27,7 +27,7 @@ def must_roll(segment: Segment, config: LogConfig, size_bytes: int, timestamp_ms
     """Whether a batch of `size_bytes` that ends before `next_offset` belongs into a new segment."""
     if not segment.size_bytes:
         return next_offset - segment.base_offset >= OFFSET_SPAN
-    if segment.size_bytes + size_bytes > config.segment_bytes or next_offset - segment.base_offset >= OFFSET_SPAN:
+    if segment.size_bytes + size_bytes > config.roll_bytes or next_offset - segment.base_offset >= OFFSET_SPAN:
         return True
     try:
         if NO_TIMESTAMP < segment.first_timestamp_ms < timestamp_ms - config.roll_ms:

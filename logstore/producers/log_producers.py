@@ -242,6 +242,13 @@ class LogProducers:
         self.has_transactions = False
         self._unsaved_batches = 0
 
+    def adopt(self, state: ProducerState, offset: int) -> None:
+        """Continue an empty log at `offset` with another replica's state; the next checkpoint writes it."""
+        self._state = state
+        self._known_from = self.end_offset = offset
+        self.has_transactions = state.transactions is not None
+        self.add_snapshot(offset, state.copy())
+
     # ---- snapshots
 
     def take_snapshot(self, segments: Segments, offset: int) -> None:
@@ -268,12 +275,15 @@ class LogProducers:
             self._due = {**self._due, base_offset: state}
 
     def replay_in_steps(self, segments: Segments, offset: int) -> Iterator[ProducerState]:
-        """Build the state below `offset`, where a batch of the first segment begins: the last value is that state.
+        """Build the state below `offset`, where a batch begins: the last value is that state.
 
-        Each step reads at most about `SNAPSHOT_BATCHES` headers. Raises OSError; BrokenBatchError or
-        BrokenHeadersError at new damage.
+        In the first segment each step reads at most about `SNAPSHOT_BATCHES` headers. Raises OSError; BrokenBatchError
+        or BrokenHeadersError at new damage.
         """
         first, snapshots = segments[0], [known for known in self._snapshots if known <= offset]
+        if offset > first.next_offset:
+            yield self._replay_to(min(offset, self.end_offset), list(segments), snapshots).state
+            return
         reached = max([first.base_offset, *snapshots])
         state = self._replay_to(reached, [first], snapshots).state
         yield state

@@ -25,6 +25,7 @@ from metadata.applying import (
     topic_entries,
 )
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.remote_entries import change_remote
 from metadata.commands import (
     AllocateProducerIds,
     AlterAcls,
@@ -36,6 +37,7 @@ from metadata.commands import (
     BeginControlledShutdown,
     BeginTimeline,
     ChangePartitions,
+    ChangeRemote,
     Command,
     CreatePartitions,
     CreateTopic,
@@ -175,6 +177,7 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     SetReplicationThrottle: _set_replication_throttle,
     AlterBrokerConfigs: broker_entries.alter_configs,
     AlterGroupConfigs: group_entries.alter_configs,
+    ChangeRemote: change_remote,
     AlterUser: access_entries.alter_user,
     AlterAcls: access_entries.alter_acls,
     AlterClientQuotas: access_entries.alter_client_quotas,

@@ -12,6 +12,7 @@ from msgspec import structs
 
 from metadata.answers import Done, TopicCreated
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.remote_entries import after_new_configs, without_topic
 from metadata.commands import (
     AlterTopicConfigs,
     Assignments,
@@ -38,7 +39,7 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
     topic = Topic(
         topic_id=command.topic_id,
         name=command.name,
-        partitions=_partitions(image, command.assignments),
+        partitions=_partitions(image, command, first_partition=0),
         configs=command.configs,
     )
     dotted = image.dotted_names
@@ -70,8 +71,10 @@ def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:
         topics=_without(image.topics, topic.topic_id),
         topic_ids=_without(image.topic_ids, topic.name),
         dotted_names=_without(image.dotted_names, dotted) if "." in topic.name else image.dotted_names,
+        remote=without_topic(image.remote, topic.topic_id),
     )
-    return ApplyResult(after, Delta(deleted_topics={topic.topic_id: topic}), Done(index=index))
+    delta = Delta(deleted_topics={topic.topic_id: topic}, remote_changed=after.remote is not image.remote)
+    return ApplyResult(after, delta, Done(index=index))
 
 
 def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> ApplyResult:
@@ -84,13 +87,14 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
     changed = frozenset(i for i, (a, b) in enumerate(zip(topic.partitions, partitions, strict=True)) if a is not b)
     if configs == topic.configs and not changed:
         return ApplyResult(image, NOTHING, Done(index=index))
+    remote = after_new_configs(image.remote, topic, configs)
     delta = Delta(
+        remote_changed=remote is not image.remote,
         changed_configs=frozenset((topic.topic_id,)) if configs != topic.configs else frozenset(),
         changed_partitions={topic.topic_id: changed} if changed else {},
     )
-    return ApplyResult(
-        _with_topic(image, structs.replace(topic, configs=configs, partitions=partitions)), delta, Done(index=index)
-    )
+    after = _with_topic(image, structs.replace(topic, configs=configs, partitions=partitions))
+    return ApplyResult(structs.replace(after, remote=remote), delta, Done(index=index))
 
 
 def with_default_min_in_sync_replicas(image: Image, minimum: int) -> tuple[Image, dict[UUID, frozenset[int]]]:
@@ -130,7 +134,7 @@ def create_partitions(image: Image, index: int, command: CreatePartitions) -> Ap
             "another request changed it, retry",
         )
     _check_replicas(image, command.assignments)
-    partitions = topic.partitions + _partitions(image, command.assignments)
+    partitions = topic.partitions + _partitions(image, command, first_partition=count)
     appended = frozenset(range(count, len(partitions)))
     return ApplyResult(
         _with_topic(image, structs.replace(topic, partitions=partitions)),
@@ -146,16 +150,19 @@ def _initial_in_sync_replicas(image: Image, assignment: PartitionAssignment) -> 
     return tuple(r for r in assignment.replicas if r == assignment.leader or image.brokers[r].in_service)
 
 
-def _partitions(image: Image, assignments: Assignments) -> tuple[Partition, ...]:
+def _partitions(
+    image: Image, command: CreateTopic | CreatePartitions, *, first_partition: int
+) -> tuple[Partition, ...]:
     return tuple(
         Partition(
             replicas=assignment.replicas,
             in_sync_replicas=_initial_in_sync_replicas(image, assignment),
             leader=assignment.leader,
+            leader_epoch=image.remote.partition(command.topic_id, index).first_leader_epoch,
             leader_broker_epoch=assignment.leader_broker_epoch,
             last_known_leader=assignment.leader,
         )
-        for assignment in assignments
+        for index, assignment in enumerate(command.assignments, first_partition)
     )
 
 

@@ -4,7 +4,7 @@ Pure. Raises RefusedError for unknown names, invalid values, a name given twice,
 that is no list. Invariant: the values in a command are valid and in canonical form.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -16,7 +16,9 @@ from metadata.broker_settings import CLUSTER_WIDE
 from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicConfigs
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
+from metadata.deciding.stored_topics import check_new_configs
 from metadata.image import Image
+from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, ConfigType
 from metadata.versions import check_command, check_setting
@@ -43,12 +45,15 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
     defaults = context.topic_defaults
     changes = topic_config_changes(request.changes, lambda name: topic_configs.in_force(name, topic.configs, defaults))
     if request.replaces:
-        changes = _delete_unnamed(changes, topic.configs)
+        # The cluster may have written this setting itself, and a tool that does not know it must not end the copy.
+        names = (name for name in topic.configs if name != STORAGE_ENABLE or name in changes.to_delete)
+        changes = _delete_unnamed(changes, names)
     after = changes.after(topic.configs)
     if after.get(MIRROR_SOURCE) not in (None, topic.configs.get(MIRROR_SOURCE)):
         raise RefusedError(
             ErrorCode.INVALID_CONFIG, f"config {MIRROR_SOURCE!r} is for a new topic: it can only be deleted"
         )
+    check_new_configs(topic, after, context)
     if request.validate_only or after == topic.configs:
         return Done(index=context.image.applied_index)
     touched = MIN_IN_SYNC in changes.to_set or MIN_IN_SYNC in changes.to_delete
@@ -129,8 +134,8 @@ def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[st
     return found
 
 
-def _delete_unnamed(changes: ConfigChanges, configs: Mapping[str, str]) -> ConfigChanges:
-    return ConfigChanges(changes.to_set, tuple(name for name in configs if name not in changes.to_set))
+def _delete_unnamed(changes: ConfigChanges, names: Iterable[str]) -> ConfigChanges:
+    return ConfigChanges(changes.to_set, tuple(name for name in names if name not in changes.to_set))
 
 
 def _changes(

@@ -24,6 +24,10 @@ class TopicPolicy:
     """So that a topic fits one command of the metadata log."""
     broker_defaults: Mapping[str, str] = field(default_factory=dict)
     """The values of topic configs in the controller's file, by topic key (`retention.ms`)."""
+    has_store: bool = False
+    """Whether the controller's node has `remote.storage.url`."""
+    stores_new_topics: bool = False
+    """`log.remote.storage.enable`."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -18,6 +18,7 @@ from metadata.commands import (
     AlterClientQuotas,
     AlterUser,
     ChangePartitions,
+    ChangeRemote,
     Command,
     CreatePartitions,
     CreateTopic,
@@ -41,6 +42,7 @@ from metadata.deciding.leader_choices import elect_leaders
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread
+from metadata.deciding.stored_topics import new_topic_configs
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
 from metadata.requests import (
     AllocateProducerIdsRequest,
@@ -51,6 +53,7 @@ from metadata.requests import (
     AlterGroupConfigsRequest,
     AlterPartitionRequest,
     AlterUserRequest,
+    ChangeRemoteRequest,
     CreatePartitionsRequest,
     CreateTopicRequest,
     DecidedRequest,
@@ -101,6 +104,8 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
             return AllocateProducerIds(broker_id=request.broker_id, broker_epoch=request.broker_epoch)
         case SetReplicationThrottleRequest():
             return SetReplicationThrottle(bytes_per_s=request.bytes_per_s)
+        case ChangeRemoteRequest():
+            return ChangeRemote(change=request.change)
         case AlterUserRequest():
             return AlterUser(
                 name=request.name,
@@ -134,7 +139,12 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     else:
         _check_counts_agree(request, request.replicas_assignments)
         assignments = _requested_assignments(request.replicas_assignments, context)
-    command = CreateTopic(topic_id=context.new_id, name=request.name, assignments=assignments, configs=set_configs)
+    command = CreateTopic(
+        topic_id=request.topic_id or context.new_id,
+        name=request.name,
+        assignments=assignments,
+        configs=new_topic_configs(request.name, set_configs, context),
+    )
     if not request.validate_only:
         return command
     encode_proposal(Proposal(command=command))

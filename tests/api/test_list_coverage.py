@@ -21,7 +21,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
-    /consumer-lags
+    /consumer-lags /remote-storage/checkpoints /remote-storage:adopt
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
 """

@@ -3,6 +3,7 @@
 import shutil
 import struct
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 
@@ -64,6 +65,12 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
             await node.recover(dry_run=False, timeout_s=30)
         shutil.rmtree(alone.directories[1] / "data" / "set-aside")
         await until(lambda: not node.health().notices)
+
+
+async def test_s21_no_retention_applies_to_a_topic_that_the_metadata_does_not_have_yet(tmp_path: Path) -> None:
+    async with RealCluster(tmp_path, 1).running() as node:
+        config = (await ready(node))._reconciler.config_of(UUID(int=5), "later")
+        assert (-1, -1) == (config.retention_ms, config.retention_bytes)
 
 
 async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(tmp_path: Path) -> None:

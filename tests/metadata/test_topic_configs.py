@@ -27,7 +27,6 @@ def test_every_default_is_allowed(config):
         ("cleanup.policy", "compact,", "comma-separated list of compact, delete, or empty"),
         ("cleanup.policy", "compact,keep", "comma-separated list of compact, delete, or empty"),
         ("segment.jitter.ms", "-1", "from 0 to"),
-        ("remote.storage.enable", "true", "brokers keep all records on their own disks; leave it false"),
         ("min.cleanable.dirty.ratio", "1.5", "a number from 0 to 1"),
         ("min.cleanable.dirty.ratio", "nan", "a number from 0 to 1"),
         ("min.cleanable.dirty.ratio", "1e-1", "a number from 0 to 1"),

@@ -16,6 +16,7 @@ from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
+from metadata.remote.remote_state import RemoteState
 
 LEADER_TIMEOUT_S: Final = 1.0
 NAMED_DEFAULT: Final = 100
@@ -60,6 +61,19 @@ class HealthQuery(Query):
     """How many partitions each list names at most."""
 
 
+class StoreData(Answer):
+    """The cluster's store."""
+
+    checkpoint: int | None
+    """The number of the newest checkpoint; null before the first."""
+    checkpoint_age_ms: int | None
+    """What a lost cluster would lose."""
+    size_bytes: int
+    """Of the records in the store."""
+    waiting_bytes: int
+    """Of the records of stored topics that the store does not have yet."""
+
+
 class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     """The cluster's health. The counts are of all partitions, the lists name the first ones."""
 
@@ -91,6 +105,8 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     one_machine_partitions_count: int
     one_machine_partitions: list[NamedPartition]
     """All replicas are on the same machine, although brokers on others are in service."""
+    remote_storage: StoreData | None
+    """null while no topic is stored."""
 
 
 class Liveness(Answer):
@@ -154,7 +170,19 @@ async def get_health(request: web.Request) -> web.Response:
             offline_replicas_count=len(health.offline_replicas),
             one_machine_partitions_count=len(health.on_one_machine),
             one_machine_partitions=first(health.on_one_machine),
+            remote_storage=_store_data(image.remote, health.bytes_waiting_for_store, context.node.clock.wall_ms()),
         )
+    )
+
+
+def _store_data(remote: RemoteState, waiting_bytes: int | None, now_ms: int) -> StoreData | None:
+    if waiting_bytes is None:
+        return None
+    return StoreData(
+        checkpoint=None if remote.checkpoint is None else remote.checkpoint.number,
+        checkpoint_age_ms=None if remote.checkpoint is None else max(0, now_ms - remote.checkpoint_ms),
+        size_bytes=sum(stored.size_bytes for topic in remote.topics.values() for stored in topic.values()),
+        waiting_bytes=waiting_bytes,
     )
 
 

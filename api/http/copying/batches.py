@@ -149,7 +149,11 @@ async def post_batches(request: web.Request) -> web.Response:
             end_offset = await append_batches(replica, body, expected_offset=query.expected_offset)
         else:
             end_offset = await end_log_at(
-                context.node, replica, query.end_offset, expected_offset=query.expected_offset
+                replica,
+                query.end_offset,
+                expected_offset=query.expected_offset,
+                producer_ids=context.node.producer_ids,
+                now_ms=context.node.clock.wall_ms(),
             )
         return CopyReceipt(topic_name=topic.name, partition_id=partition, log_end_offset=end_offset), leader
 

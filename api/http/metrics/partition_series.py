@@ -128,7 +128,7 @@ class _Walk:
             self._labels.append(f'{topic.begin}{index}"}}')
             self._rows.append((
                 log.high_watermark if replica.knows_high_watermark else None,
-                log.log_start_offset,
+                replica.earliest_offset,
                 log.size_bytes,
                 replicas,
                 replicas,

@@ -12,7 +12,7 @@ import math
 from typing import Any, Final
 
 from broker.access.quota_usage import AboveQuotaError
-from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError
+from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, StoreUnavailableError
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 
@@ -191,7 +191,7 @@ def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> Ap
 def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
     if refused.code is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
         return ApiError(409, WRITTEN_BEFORE, refused.message, outcome=Outcome.WRITTEN)
-    if refused.code in _RETRIABLE:
+    if refused.code in _RETRIABLE or isinstance(refused, StoreUnavailableError):
         kind = StaleRouteError if refused.code in _STALE_ROUTE else ApiError
         return kind(503, RETRIABLE, refused.message, outcome=outcome)
     status, error_code = _STATUS.get(refused.code, (400, BAD_REQUEST))

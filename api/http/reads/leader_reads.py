@@ -3,6 +3,7 @@
 A long poll ends early when the node drains. Every fetch is answered `fetch_timeout_s` after its own timeout at the
 latest, including all retries, whatever happens to the leader (L1). S12: the replica returns only what lies below the
 high watermark. A fetch reads on past markers and aborted records, and they do not end a long poll.
+One of records that are only in the store may take `STORE_WAIT_MS` longer.
 
 A fetch of `max_records` reads as many offsets. Where an offset may have no visible record, it reads ever more until it
 has seen the visible record after its last one, since the reader goes on there.
@@ -25,9 +26,10 @@ from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from api.http.routing.record_link import RelayedError, current_client, may_use_link, needs_http
 from broker.access.identity import Identity  # noqa: TC001 - msgspec reads the annotations
 from broker.calls.messages import BrokerCall
-from broker.errors import OutcomeUnknownError
+from broker.errors import OutcomeUnknownError, StoreUnavailableError
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
+from broker.replication.replica import STORE_WAIT_MS
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
 from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32
@@ -45,6 +47,8 @@ SKIP_S_MAX: Final = 0.25
 """How long after its timeout a fetch reads on through aborted records; then it returns how far it has come."""
 SKIP_BYTES: Final = 256 * 1024
 """It reads at least so much of them at a time."""
+STORE_MARGIN_S: Final = 0.2
+"""A leader stops waiting for the store so long before the fetch's deadline, so that its error arrives in time."""
 GROWTH: Final = 3
 """A read with too few visible records is repeated with so many times the offsets."""
 EARLIEST: Final = "earliest"
@@ -213,7 +217,9 @@ async def _fetch_in_time(
     """Fetch with waits, retries and forwarding. `failure`: how the first attempt ended, if there was one."""
     context = target.context
     now_s = asyncio.get_running_loop().time
-    grace_s = context.settings.fetch_timeout_s
+    offset = wanted.offset if wanted.max_bytes else None
+    store_s = store_wait_s(context.node.image, target.topic, target.partition, offset, wanted.timestamp_ms)
+    grace_s = context.settings.fetch_timeout_s + (store_s if deadline_s is None else 0)
     answer_by_s = now_s() + wanted.timeout_ms / 1000 + grace_s if deadline_s is None else deadline_s
 
     async def locally(replica: Replica, leader: Broker) -> Batches:
@@ -222,7 +228,12 @@ async def _fetch_in_time(
             first, failure = failure, None
             raise first
         try:
-            return await _fetch_locally(context, replica, in_time(), leader)
+            if not store_s:
+                return await _fetch_locally(context, replica, in_time(), leader)
+            async with asyncio.timeout(max(answer_by_s - now_s() - STORE_MARGIN_S, ATTEMPT_S_MIN)):
+                return await _fetch_locally(context, replica, in_time(), leader)
+        except TimeoutError:
+            raise StoreUnavailableError.of_slow_store(replica.name) from None
         except OffsetOutOfRangeError as refused:
             if wanted.committed_only:  # a reader that goes on there must not miss a part of an open transaction
                 refused.latest = replica.last_stable_offset
@@ -241,9 +252,22 @@ async def _fetch_in_time(
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=answer_by_s - now_s())
 
 
-def start_of(replica: Replica, wanted: FetchQuery) -> int:
+def store_wait_s(
+    image: Image, topic: Topic, partition: int, offset: int | str | None, timestamp_ms: int | None
+) -> float:
+    """How long the leader may wait for the store, for a read at this position; 0 if its disk has the records."""
+    if not image.remote.topics or not (stored := image.remote.partition(topic.topic_id, partition)).is_freed:
+        return 0.0
+    if timestamp_ms is not None:
+        is_in_store = timestamp_ms <= stored.freed_newest_ms
+    else:
+        is_in_store = offset == EARLIEST or (isinstance(offset, int) and offset < stored.local_start_offset)
+    return STORE_WAIT_MS / 1000 if is_in_store else 0.0
+
+
+async def _start_of(replica: Replica, wanted: FetchQuery) -> int:
     if wanted.timestamp_ms is not None:
-        found = replica.offset_for_timestamp(wanted.timestamp_ms, committed_only=wanted.committed_only)
+        found = await replica.find_timestamp(wanted.timestamp_ms, committed_only=wanted.committed_only)
         return replica.latest_offset(committed_only=wanted.committed_only) if found is None else found.offset
     if wanted.offset == EARLIEST:
         return replica.earliest_offset
@@ -254,10 +278,10 @@ def start_of(replica: Replica, wanted: FetchQuery) -> int:
 
 
 async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery, leader: Broker) -> Batches:
-    start = start_of(replica, wanted)
+    start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0 or start >= replica.high_watermark:
         await wait_for_leader_syncs([replica], context.node.purgatory)
-        start = start_of(replica, wanted)
+        start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0:
         fetched = _offsets_only(replica, start)
     else:
@@ -283,14 +307,15 @@ def _as_batches(replica: Replica, fetched: Fetched, start: int, wanted: FetchQue
 async def _read_visible(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
     log, is_limited = replica.log, wanted.max_records != MAX_INT32
     max_offsets = wanted.max_records if is_limited else ALL_OFFSETS
-    if is_limited and (log.producers.has_transactions or log.may_have_holes):
+    if is_limited and (log.producers.has_transactions or log.may_have_holes or offset < log.log_start_offset):
         max_offsets += 2  # a marker, and the next batch
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + wanted.timeout_ms / 1000
     step = wanted
     while True:
         fetched = await _read(context, replica, offset, step, max_offsets)
-        if not (fetched.slice.data and (log.producers.has_transactions or (is_limited and log.may_have_holes))):
+        may_have_markers = log.producers.has_transactions or offset < log.log_start_offset  # the store's are unknown
+        if not (fetched.slice.data and (may_have_markers or (is_limited and log.may_have_holes))):
             return fetched
         visible, has_more = visible_slice(
             fetched, start_offset=offset, max_bytes=wanted.max_bytes, max_records=wanted.max_records

@@ -5,7 +5,7 @@ from typing import NamedTuple, TypeAlias
 
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.routing.resources import Links
-from api.http.topics.partition_states import FollowerState, PartitionState
+from api.http.topics.partition_states import FollowerState, PartitionState, StoredState
 from metadata.image import Image, Partition, Topic
 from metadata.topic_configs import min_in_sync_replicas
 
@@ -44,6 +44,9 @@ class PartitionData(Resource, tag="KafkaPartition"):
     has_transactions: bool | None
     """Whether transactions have written here: their markers and aborted records use up offsets."""
     size_bytes: int | None
+    """On the leader's disk."""
+    remote: StoredState | None
+    """null unless the topic has `remote.storage.enable`."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship
@@ -133,6 +136,7 @@ def partition_resource(
         last_stable_offset=None if state is None else state.last_stable_offset,
         has_transactions=None if state is None else state.has_transactions,
         size_bytes=None if state is None else state.size_bytes,
+        remote=None if state is None else state.remote,
         followers=None if state is None else state.followers,
         leader=None if leader_id is None else links.relationship(f"{path}/replicas/{leader_id}"),
         replicas=links.relationship(f"{path}/replicas"),

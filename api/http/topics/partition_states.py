@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from itertools import starmap
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -19,6 +20,7 @@ from msgspec import Struct
 from api.http.protocol.errors import ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
+from broker.node import Node
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from broker.steps import Pace
@@ -43,6 +45,18 @@ class FollowerState(Struct):
     """0 if it is caught up; null if it never was in this leader epoch."""
 
 
+class StoredState(Struct):
+    """What the cluster's store has of a partition."""
+
+    size_bytes: int
+    end_offset: int
+    """The store has the records below it."""
+    local_start_offset: int
+    """Records below it are only in the store."""
+    waiting_bytes: int
+    """Of the records on the leader's disk that the store does not have yet."""
+
+
 class PartitionState(Struct):
     """The offsets and followers of a partition, as its leader knows them."""
 
@@ -56,6 +70,7 @@ class PartitionState(Struct):
     followers: list[FollowerState]
     last_stable_offset: int | None = None
     has_transactions: bool = False
+    remote: StoredState | None = None
 
     def __post_init__(self) -> None:
         if self.last_stable_offset is None or self.high_watermark is None:  # a release without transactions sends none
@@ -102,7 +117,8 @@ async def partition_states(
                 here.append((topic, partition, node.replica(topic.topic_id, partition)))
     await wait_for_leader_syncs([replica for _, _, replica in here], node.purgatory, timeout_s=SYNC_TIMEOUT_S)
     states: States = {
-        (one.topic_name, one.partition_id): one for one in await pace.collect(starmap(_local_state, here))
+        (one.topic_name, one.partition_id): one
+        for one in await pace.collect(starmap(partial(_local_state, node), here))
     }
     if elsewhere and may_forward:
         for found in await asyncio.gather(
@@ -113,7 +129,7 @@ async def partition_states(
     return states
 
 
-def _local_state(topic: Topic, partition: int, replica: Replica) -> PartitionState:
+def _local_state(node: Node, topic: Topic, partition: int, replica: Replica) -> PartitionState:
     log = replica.log
     return PartitionState(
         topic.name,
@@ -125,7 +141,13 @@ def _local_state(topic: Topic, partition: int, replica: Replica) -> PartitionSta
         followers_of(replica),
         replica.last_stable_offset,
         log.producers.has_transactions,
+        _stored_state(node, replica) if log.config.remote_storage_enable else None,
     )
+
+
+def _stored_state(node: Node, replica: Replica) -> StoredState:
+    log, stored = replica.log, node.remote.stored(replica.log)
+    return StoredState(stored.size_bytes, stored.end_offset, log.log_start_offset, node.remote.waiting_bytes(replica))
 
 
 def followers_of(replica: Replica) -> list[FollowerState]:

@@ -12,6 +12,7 @@ from api.http.protocol.fields import TimestampField
 from api.http.protocol.query import parse_integer
 from api.http.protocol.replies import json_reply
 from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, forwarded_isolation
+from api.http.reads.leader_reads import store_wait_s
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.leading import Target, at_leader
@@ -177,13 +178,15 @@ async def offsets_at_leader(
 
     async def locally(replica: Replica, leader: Broker) -> tuple[dict[str, Any], Broker]:
         await wait_for_leader_syncs([replica], context.node.purgatory)
-        return _offsets_of(replica, topic, partition, timestamp_ms, committed_only=isolation == READ_COMMITTED), leader
+        committed_only = isolation == READ_COMMITTED
+        return await _offsets_of(replica, topic, partition, timestamp_ms, committed_only=committed_only), leader
 
     async def remotely(leader: Broker) -> tuple[dict[str, Any], Broker]:
         query = {} if timestamp_ms is None else {"timestamp": str(timestamp_ms)}
         query |= forwarded_isolation(context.node.image, isolation)
         path = f"/topics/{topic.name}/partitions/{partition}/offset"
-        timeout_s = context.settings.fetch_timeout_s
+        store_s = store_wait_s(context.node.image, topic, partition, None, timestamp_ms)
+        timeout_s = context.settings.fetch_timeout_s + store_s
         answer = await context.forwarder.get(leader, path, query=query, topic_id=topic.topic_id, timeout_s=timeout_s)
         return msgspec.json.decode(answer.body, type=dict[str, Any]), leader
 
@@ -191,9 +194,10 @@ async def offsets_at_leader(
     return await at_leader(target, locally=locally, remotely=remotely, wait_s=context.settings.fetch_timeout_s)
 
 
-def _offsets_of(
+async def _offsets_of(
     replica: Replica, topic: Topic, partition: int, timestamp_ms: int | None, *, committed_only: bool
 ) -> dict[str, Any]:
+    found = None if timestamp_ms is None else await replica.find_timestamp(timestamp_ms, committed_only=committed_only)
     answer: dict[str, Any] = {
         "topic_name": topic.name,
         "partition_id": partition,
@@ -202,7 +206,6 @@ def _offsets_of(
         "leader_epoch": replica.leader_epoch,
     }
     if timestamp_ms is not None:
-        found = replica.offset_for_timestamp(timestamp_ms, committed_only=committed_only)
         answer["offset"] = answer["latest_offset"] if found is None else found.offset
         answer["timestamp"] = None if found is None else found.timestamp_ms
     return answer

@@ -21,6 +21,7 @@ from api.http.routing.resources import Links
 from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
+from metadata.remote.topic_rules import is_stored
 from metadata.topic_configs import in_force
 from metadata.topic_names import INTERNAL_TOPICS
 
@@ -38,6 +39,8 @@ class TopicSummary(Answer):
     under_replicated_partitions_count: int
     size_bytes: int | None
     """Of the records, without the copies of followers; null if a leader did not answer."""
+    remote_size_bytes: int | None
+    """Of the records in the cluster's store; null unless the topic has `remote.storage.enable`."""
     cleanup_policy: str | None
     """This and what follows are null if the client may not read the topic's settings."""
     retention_ms: int | None
@@ -106,7 +109,7 @@ async def _led_topics(node: Node) -> _LedTopics:
 
 
 def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
-    partitions = topic.partitions
+    partitions, stored = topic.partitions, image.remote.topics.get(topic.topic_id, {})
     return TopicSummary(
         topic_name=topic.name,
         is_internal=topic.name in INTERNAL_TOPICS,
@@ -115,6 +118,7 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
         leaderless_partitions_count=sum(image.leader_of(topic, index) is None for index in range(len(partitions))),
         under_replicated_partitions_count=sum(partition.is_under_replicated for partition in partitions),
         size_bytes=led.size_bytes if led.partitions_count == len(partitions) else None,
+        remote_size_bytes=sum(one.size_bytes for one in stored.values()) if is_stored(topic.configs) else None,
         cleanup_policy=None,
         retention_ms=None,
         retention_bytes=None,

@@ -2,7 +2,7 @@
 
 1: one offset per partition. 2: the isolation level (KIP-98). 4: leader epochs. 5: OFFSET_NOT_AVAILABLE
 (KIP-207). 6: flexible. 7: the record with the greatest timestamp (KIP-734). 8, 9, 11: the ends of tiered storage
-(KIP-405, KIP-1005, KIP-1023), answered as by Kafka without tiering. 10: a timeout, which has no effect.
+(KIP-405, KIP-1005, KIP-1023). 10: a timeout, which has no effect.
 
 Consumers see the log up to the high watermark, followers (replica_id from 0 on) and debuggers (-2) up to its end. If
 only the leader's own fsync holds back the high watermark, a consumer's request for the end waits for it.
@@ -15,9 +15,11 @@ from typing import Final, NamedTuple
 from api.kafka.context import Caller
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
 from api.kafka.records.fetch import READ_COMMITTED
+from broker import steps
 from broker.now_or_later import NowOrLater
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
+from logstore.log_answers import TimestampOffset
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.messages.headers import RequestHeader
@@ -61,11 +63,12 @@ def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -
         caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED
     )
     answer = _answer(finder, request)
-    return asyncio.ensure_future(_answer_later(finder, request)) if finder.unsynced else answer
+    return asyncio.ensure_future(_answer_later(finder, request)) if finder.unsynced or finder.searches else answer
 
 
 async def _answer_later(finder: "_OffsetFinder", request: ListOffsetsRequest) -> ListOffsetsResponse:
     await wait_for_leader_syncs(finder.unsynced, finder.caller.listener.context.node.purgatory)
+    await steps.gather(finder.search_store(*search) for search in list(finder.searches))
     return _answer(finder, request)
 
 
@@ -86,6 +89,25 @@ def _refusal(query: ListOffsetsPartition, code: ErrorCode) -> ListOffsetsPartiti
     return ListOffsetsPartitionResponse(query.partition_index, code)
 
 
+def _with_epoch(replica: Replica, offset: int) -> _FoundOffset:
+    """The log knows no epochs below its start."""
+    epoch = replica.log.leader_epochs.epoch_for(offset)
+    return _FoundOffset(offset, -1, NO_EPOCH if epoch is None else epoch)
+
+
+def _stored_end(replica: Replica, timestamp: int) -> _FoundOffset:
+    """The last offset that the store has, or the next one that it gets; neither while it has none."""
+    if not replica.log.config.remote_storage_enable or not (stored := replica.store.stored(replica.log)).has_records:
+        return NOTHING
+    if timestamp == LATEST_TIERED_TIMESTAMP:
+        return _FoundOffset(stored.end_offset - 1, -1, stored.last_leader_epoch)
+    return _with_epoch(replica, stored.end_offset)
+
+
+def _newest_ms(replica: Replica) -> int:
+    return max((segment.max_timestamp_ms for segment in replica.log.segments), default=-1)
+
+
 class _OffsetFinder:
     """Answers the queries of one request."""
 
@@ -93,6 +115,8 @@ class _OffsetFinder:
         self.caller = caller
         self.unsynced: list[Replica] = []
         """Replicas whose high watermark will rise after the leader's own fsync."""
+        self.searches: dict[tuple[Replica, int], TimestampOffset | RefusedError | None] = {}
+        """The results for the replicas and timestamps that need the store."""
         self._version = version
         self._is_consumer = replica_id == CONSUMER
         self._committed_only = committed_only and self._is_consumer
@@ -117,26 +141,48 @@ class _OffsetFinder:
             )
 
     def _find(self, replica: Replica, timestamp: int) -> _FoundOffset:
-        log = replica.log
         match timestamp:
-            case -2 | -4:
-                epoch = log.leader_epochs.epoch_for(log.log_start_offset)
-                return _FoundOffset(log.log_start_offset, -1, NO_EPOCH if epoch is None else epoch)
+            case -2:
+                return _with_epoch(replica, replica.earliest_offset)
+            case -4:
+                return _with_epoch(replica, max(replica.earliest_offset, replica.log.log_start_offset))
             case -5 | -6:
-                return NOTHING
+                return _stored_end(replica, timestamp)
         if self._is_consumer and replica.end_once_synced > replica.high_watermark:
             self.unsynced.append(replica)
-        match timestamp:
-            case -1:
-                return self._latest(replica)
-            case -3:
-                timestamp = max((segment.max_timestamp_ms for segment in log.segments), default=-1)
-                if timestamp < 0:
-                    return NOTHING
-        found = replica.offset_for_timestamp(timestamp, committed_only=self._committed_only)
+        if timestamp == LATEST_TIMESTAMP:
+            return self._latest(replica)
+        found = self._search(replica, timestamp)
         if found is None and self._is_consumer:
             self._latest(replica)  # KIP-207: without a high watermark, "not found" could be wrong
         return NOTHING if found is None else _FoundOffset(found.offset, found.timestamp_ms, found.leader_epoch)
+
+    def _search(self, replica: Replica, timestamp: int) -> TimestampOffset | None:
+        """Search the log now; a search that needs the store is left for `search_store`, and answered after it."""
+        if (replica, timestamp) in self.searches:
+            if isinstance(found := self.searches[replica, timestamp], RefusedError):
+                raise found
+            return found
+        timestamp_ms = _newest_ms(replica) if timestamp == MAX_TIMESTAMP else timestamp
+        if not replica.may_be_in_store(timestamp_ms):
+            if timestamp_ms < 0:
+                return None
+            return replica.offset_for_timestamp(timestamp_ms, committed_only=self._committed_only)
+        unanswered = RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "the records have just left the disk: try again")
+        self.searches[replica, timestamp] = unanswered
+        raise unanswered
+
+    async def search_store(self, replica: Replica, timestamp: int) -> None:
+        found: TimestampOffset | RefusedError | None = None
+        try:
+            timestamp_ms = timestamp
+            if timestamp == MAX_TIMESTAMP:
+                timestamp_ms = max(await replica.store.newest_ms(replica.log), _newest_ms(replica))
+            if timestamp_ms >= 0:
+                found = await replica.find_timestamp(timestamp_ms, committed_only=self._committed_only)
+        except RefusedError as refused:
+            found = refused
+        self.searches[replica, timestamp] = found
 
     def _latest(self, replica: Replica) -> _FoundOffset:
         epoch = replica.leader_epoch

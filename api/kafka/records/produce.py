@@ -145,7 +145,7 @@ class _Produce:
                 else:
                     answers.append(
                         PartitionProduceResponse(
-                            data.index, 0, appended.base_offset, appended.timestamp_ms, replica.log.log_start_offset
+                            data.index, 0, appended.base_offset, appended.timestamp_ms, replica.earliest_offset
                         )
                     )
                     if acks == ACKS_ALL and replica.high_watermark <= appended.last_offset:

@@ -77,7 +77,7 @@ class PendingProduce(PendingAnswer):
         self._on_answer = owner.on_answer
         self._destination = destination
         self._appended = appended
-        self._log_start_offset = replica.log.log_start_offset
+        self._log_start_offset = replica.earliest_offset
         self._waiter = owner.caller.listener.context.node.purgatory.wait(
             replica.safe_key, appended.last_offset + 1, timeout_ms=destination.timeout_ms, complete=self._complete
         )
@@ -181,7 +181,7 @@ class RepeatedProduces:
             self._order.add_append(pending.answer, served, destination.request)
             return pending
         return destination.encoded(
-            header.correlation_id, appended.base_offset, appended.timestamp_ms, replica.log.log_start_offset
+            header.correlation_id, appended.base_offset, appended.timestamp_ms, replica.earliest_offset
         )
 
     def _recognise(self, frame: RequestFrame) -> Destination | None:

@@ -197,7 +197,7 @@ class FakeReplica:
             following = batch.next_offset
         return LogSlice(data, offset, following)
 
-    def offset_for_timestamp(self, timestamp_ms: int, **_isolation) -> TimestampOffset | None:
+    async def find_timestamp(self, timestamp_ms: int, **_isolation) -> TimestampOffset | None:
         for raw in self.log.batches:
             for record in next(iterate_batches(raw)).records():
                 if record.timestamp_ms >= timestamp_ms:

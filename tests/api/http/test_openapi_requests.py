@@ -37,8 +37,9 @@ CLOSING = ["updateKraftQuotas", "updateKraftAccessControl"]
 REFUSED = {"deleteKafkaBroker": 400, "recoverKraftQuorum": 409} | dict.fromkeys(
     ("getKafkaReassignment", "deleteKafkaReassignment", "getKraftRecordSchema"), 404
 )
+REFUSED |= dict.fromkeys(("createKraftCheckpoint", "adoptKraftStoredTopics", "takeOverKraftStore"), 409)
 """Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
-has moved before one can look; and the nodes know no schema registry."""
+has moved before one can look; and the nodes know no schema registry and no store."""
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}

@@ -76,7 +76,7 @@ async def test_the_summary_of_a_topic_has_its_size_retention_and_state(api):
     assert {
         "topic_name": "t", "is_internal": False, "partitions_count": 2, "replication_factor": 1,
         "leaderless_partitions_count": 0, "under_replicated_partitions_count": 0,
-        "cleanup_policy": "delete", "retention_ms": 7 * 86_400_000, "retention_bytes": -1,
+        "cleanup_policy": "delete", "retention_ms": 7 * 86_400_000, "retention_bytes": -1, "remote_size_bytes": None,
     } == topic  # fmt: skip
 
 

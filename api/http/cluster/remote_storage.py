@@ -1,0 +1,123 @@
+"""The cluster's store: a checkpoint now, and the two steps of a take-over. No request names a path or a URL."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Annotated, Final
+from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
+
+from msgspec import Meta, Struct, structs
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.errors import EXISTS, RETRIABLE, ApiError
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import json_body_of
+from api.http.routing.paths import check_cluster
+from broker.access.changes import audited
+from broker.errors import StoreConflictError
+from metadata import bounds
+from metadata.image import OPERATIONS_METADATA_VERSION, Configs
+from metadata.remote.remote_state import CheckpointToken, NumberField
+from metadata.versions import check_version
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from aiohttp import web
+
+    from broker.remote.take_over import TakeOver
+
+WITHOUT_STORED_TOPIC: Final = (
+    "no topic is stored, so there is no checkpoint: "
+    "give a URL for a backup, or set remote.storage.enable=true for topics"
+)
+
+
+class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
+    """A checkpoint in the cluster's store."""
+
+    number: int
+    created_ms: int
+    stored_topics: list[str]
+    other_topics: list[str]
+    """Without `remote.storage.enable`: the checkpoint has their settings, and no records."""
+    groups_count: int
+    size_bytes: int
+    stale_partitions: list[str]
+    """Those that did not answer: the checkpoint has what they had stored before."""
+    has_stale_groups: bool
+    """A coordinator did not answer, so the groups' offsets are those of the checkpoint before."""
+
+
+class NewestCheckpoint(Struct, forbid_unknown_fields=True):
+    """The store's newest checkpoint, as the client has read it there."""
+
+    checkpoint: NumberField
+    token: UUID
+
+
+class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
+    replication_factor: Annotated[int, Meta(ge=1, le=bounds.MAX_REPLICAS)] | None = None
+    """Of the topics that are created; null: as it was."""
+    configs: Configs = {}
+    """Settings for the topics that are created."""
+    validate_only: bool = False
+
+
+class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
+    topics: list[str]
+    """Those whose records stay in the store."""
+
+
+class OwnershipData(Answer, tag_field="kind", tag="KraftStoreOwnership"):
+    checkpoint: int
+    """The first one with this cluster's token."""
+
+
+async def post_checkpoint(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    if not context.node.remote.stored_topics:
+        raise ApiError(409, EXISTS, WITHOUT_STORED_TOPIC)
+    with audited({"change": "write a checkpoint"}):
+        written = await context.node.remote.service.checkpoints.write_now()
+    return json_reply(CheckpointData(**structs.asdict(written)))
+
+
+async def post_adoption(request: web.Request) -> web.Response:
+    wanted = await json_body_of(request, Adoption)
+    change = None if wanted.validate_only else {"change": "adopt stored topics", "checkpoint": wanted.checkpoint}
+    with _take_over(request, wanted) as take_over, audited(change):
+        topics = await take_over.adopt(
+            replication_factor=wanted.replication_factor, configs=wanted.configs, validate_only=wanted.validate_only
+        )
+    return json_reply(AdoptionData(topics=topics))
+
+
+async def post_take_over(request: web.Request) -> web.Response:
+    wanted = await json_body_of(request, NewestCheckpoint)
+    change = {"change": "take over the store", "checkpoint": wanted.checkpoint}
+    with _take_over(request, wanted) as take_over, audited(change):
+        return json_reply(OwnershipData(checkpoint=await take_over.complete()))
+
+
+@contextmanager
+def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeOver]:
+    from archive.store import StoreError  # noqa: PLC0415 - a cluster without a store imports nothing of it
+
+    context = context_of(request)
+    check_cluster(context, request)
+    node = context.node
+    check_version(node.image, OPERATIONS_METADATA_VERSION, "a take-over")
+    if not node.config.remote.url:
+        message = (
+            f"node {node.broker_id} has no store: start all nodes with the URL of the restore as remote.storage.url"
+        )
+        raise ApiError(409, EXISTS, message)
+    try:
+        yield node.remote.service.take_over(CheckpointToken(number=newest.checkpoint, token=newest.token))
+    except StoreConflictError as conflict:
+        raise ApiError(409, EXISTS, conflict.message) from None
+    except StoreError as error:
+        raise ApiError(503, RETRIABLE, f"node {node.broker_id} can't use its store: {error}") from None

@@ -1,0 +1,41 @@
+"""The settings of the cluster's store."""
+
+import os
+from dataclasses import dataclass
+
+from broker.configuration.config_values import Integer, boolean
+from broker.configuration.declaration import setting
+from metadata.integers import MAX_INT32
+
+
+def store_url(text: str) -> str:
+    """The URL of a store, or the absolute path of its folder; empty for none."""
+    if "://" not in text and not text.lower().startswith("s3:") and "\0" not in text:
+        return text and os.path.abspath(text)  # noqa: PTH100 - it also removes `..`, without following links
+    from archive.store_url import parse_store_url  # noqa: PLC0415 - a cluster without a store imports nothing of it
+
+    try:
+        parse_store_url(text)
+    except ValueError as error:
+        raise ValueError(f"the URL of a store: {error}") from None
+    return text
+
+
+# fmt: off
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteSettings:
+    url: str = setting(
+        "remote.storage.url", store_url, "",
+        "The cluster's store, the same on all nodes: a folder that all share, or "
+        "`s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.", default_text="none", kind="url",
+    )
+    stores_new_topics: bool = setting(
+        "log.remote.storage.enable", boolean, default=True,
+        meaning="The value of `remote.storage.enable` for new topics that name none.",
+        default_text="`true` with `remote.storage.url`",
+    )
+    checkpoint_interval_ms: int = setting(
+        "remote.checkpoint.interval.ms", Integer(100, MAX_INT32), 300_000,
+        "Interval of the checkpoints in the store: what a lost cluster loses.",
+    )
+# fmt: on

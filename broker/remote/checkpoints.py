@@ -1,0 +1,314 @@
+"""The controller writes the store's checkpoints: it reads the groups' offsets, has the leaders upload their tails,
+announces a token, and creates the file if its number is free. So no group is ahead of the records (R5).
+
+A process waits a whole interval before its first one. If it belongs to a copy of a cluster that still runs, that
+cluster writes its next checkpoint first, and stays the owner.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from archive.checkpoints import Checkpoint, PartitionCopy, TopicCopy, create_checkpoint, read_checkpoint
+from archive.folder_store import FolderStore
+from archive.names import TOPICS_PREFIX, parse_key
+from archive.store import StoreError
+from broker.calls.messages import BrokerCall
+from broker.copying.cluster_state import cluster_state
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.groups.all_offsets import OffsetsByGroup, collect_all_offsets
+from broker.remote.context import Key, RemoteContext
+from broker.remote.leaders import Leaders
+from broker.remote.ownership import Ownership
+from broker.remote.sweep import Settled, Sweep
+from broker.remote.tasks import Tasks, wait_for_event
+from broker.steps import collect
+from kraft.errors import QuorumError
+from metadata.image import Image
+from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
+from metadata.remote.remote_state import CheckpointToken
+from metadata.remote.topic_rules import is_stored
+from wire.errors import ErrorCode, RefusedError
+
+TICK_S: Final = 0.25
+RETRY_MAX_S: Final = 10.0
+TAILS_TIMEOUT_S: Final = 60.0
+OFFSETS_ATTEMPTS: Final = 10
+OFFSETS_PAUSE_S: Final = 0.3
+ANSWER_WITHIN_S: Final = 100.0
+CALL_GRACE_S: Final = 10.0
+SWEEP_PAUSE: Final = 9
+"""The pause after a sweep, as a multiple of its time."""
+FAILURES: Final = (StoreError, RefusedError, OutcomeUnknownError, QuorumError)
+
+
+class StoreTails(BrokerCall[list[tuple[UUID, int]]], frozen=True):
+    """See `Leaders.store_tails`."""
+
+
+class WrittenCheckpoint(Struct, frozen=True, kw_only=True):
+    number: int
+    created_ms: int
+    stored_topics: list[str]
+    other_topics: list[str]
+    groups_count: int
+    size_bytes: int
+    stale_partitions: list[str]
+    has_stale_groups: bool
+
+
+class WriteCheckpoint(BrokerCall[WrittenCheckpoint], frozen=True):
+    """Ask the controller for a checkpoint now."""
+
+
+def unavailable(reason: object) -> RefusedError:
+    return RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"no checkpoint was written: {reason}")
+
+
+async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Checkpoint, *, is_new_store: bool) -> None:
+    """Create an announced checkpoint, and confirm it if it is the store's newest. Raises one of `FAILURES`."""
+    assert checkpoint.token is not None
+    token = CheckpointToken(number=checkpoint.number, token=checkpoint.token)
+    is_created = await create_checkpoint(ownership.store, checkpoint)
+    await ownership.look()  # the number is also free if a sweep has deleted that checkpoint
+    if not is_created or ownership.token != token:
+        raise StoreError(f"another writer was first with checkpoint {checkpoint.number} in {ownership.store.url}")
+    await context.commit(
+        ConfirmCheckpoint(checkpoint=token, created_ms=max(0, checkpoint.created_ms), is_new_store=is_new_store)
+    )
+
+
+async def announce(context: RemoteContext, number: int) -> UUID:
+    """The token of a checkpoint; the image is current afterwards. Raises one of `FAILURES`."""
+    expected = context.image.remote.checkpoint
+    wanted = CheckpointToken(number=number, token=context.machine.new_id())
+    await context.commit(AnnounceCheckpoint(expected=expected, announced=wanted))
+    remote = context.image.remote
+    if remote.checkpoint != expected or remote.announced is None or remote.announced.number != number:
+        raise StoreError("another node writes a checkpoint")
+    return remote.announced.token
+
+
+class Checkpoints:
+    def __init__(self, context: RemoteContext, ownership: Ownership, leaders: Leaders, tasks: Tasks) -> None:
+        self.troubles: dict[str, str] = {}
+        """While this node is the controller: by the step that fails."""
+        self.foreign_count = self.deleted_count = 0
+        self._context = context
+        self._ownership = ownership
+        self._tasks = tasks
+        self._interval_s = context.config.remote.checkpoint_interval_ms / 1000
+        self._due_s = context.now_s + self._interval_s
+        self._retry_at_s = self._sweep_at_s = 0.0
+        self._failures = 0
+        self._is_due = asyncio.Event()
+        self._writing = asyncio.Lock()
+        self._sweeping: asyncio.Task[None] | None = None
+        self._settled: dict[Key, Settled] = {}
+        incoming = context.coordinators.calls.incoming
+        incoming.serve(StoreTails, lambda _: leaders.store_tails(TAILS_TIMEOUT_S))
+        incoming.serve(WriteCheckpoint, self._answer)
+
+    def on_checkpoint(self) -> None:
+        self._due_s = self._context.now_s + self._interval_s
+
+    def check_soon(self) -> None:
+        self._is_due.set()
+
+    async def run(self, is_used: Callable[[], bool]) -> None:
+        context = self._context
+        while True:
+            await wait_for_event(self._is_due, TICK_S if is_used() else None)
+            if not (context.controller.is_active and is_used()):
+                self.troubles.clear()
+                self.foreign_count = 0
+                continue
+            may_begin = context.now_s >= self._retry_at_s and context.host.broker_epoch() is not None
+            if may_begin and (context.now_s >= self._due_s or not self._ownership.is_owner):
+                await self._attempt(is_due=context.now_s >= self._due_s)
+
+    async def write_now(self) -> WrittenCheckpoint:
+        """Have the controller write a checkpoint; raises RefusedError and OutcomeUnknownError."""
+        if (leader_id := self._context.quorum.leader_id) is None:
+            raise unavailable("the metadata quorum has no leader")
+        calls = self._context.coordinators.calls
+        return await calls.call(leader_id, WriteCheckpoint(), timeout_s=ANSWER_WITHIN_S + CALL_GRACE_S)
+
+    async def _answer(self, _: WriteCheckpoint) -> WrittenCheckpoint:
+        if not self._context.controller.is_active:
+            raise unavailable("the cluster has a new controller; try again")
+        writing = self._tasks.start(self._attempt(is_due=True), "checkpoint")
+        await asyncio.wait([writing], timeout=ANSWER_WITHIN_S)
+        if not writing.done():
+            raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, "the store is slow, and the checkpoint goes on")
+        if isinstance(written := writing.result(), WrittenCheckpoint):
+            return written
+        raise unavailable(written)
+
+    async def _attempt(self, *, is_due: bool) -> WrittenCheckpoint | str | None:
+        """Claim the store if that is needed and allowed, and write a checkpoint; returns why not, if that fails."""
+        async with self._writing:
+            try:
+                await self._take_ownership()
+                written = await self._write() if is_due else None
+            except FAILURES as error:
+                self._failures += 1
+                pause_s = min(TICK_S * 2 ** min(self._failures, 10), RETRY_MAX_S, self._interval_s)
+                self._retry_at_s = self._context.now_s + pause_s
+                if self._failures > 1 and str(error) != self._ownership.obstacle:
+                    self._note_trouble("checkpoint", f"no checkpoint is written: {error}")
+                return str(error)
+        self._failures = 0
+        self.troubles.pop("checkpoint", None)
+        return written
+
+    def _note_trouble(self, step: str, trouble: str) -> None:
+        if self.troubles.get(step) != trouble:
+            logger().error("store not maintained", reason=trouble)
+        self.troubles[step] = trouble
+
+    async def _take_ownership(self) -> None:
+        """Raises StoreError if the store is not this cluster's, and is not free either."""
+        context, ownership = self._context, self._ownership
+        if context.image.remote.checkpoint is None and isinstance(store := ownership.store, FolderStore):
+            await asyncio.to_thread(store.make_folder)
+        await ownership.look()
+        remote = context.image.remote
+        if ownership.newest is None and not remote.has_records:
+            await self._claim(1 if remote.checkpoint is None else remote.checkpoint.number + 1)
+        elif (obstacle := ownership.obstacle) is not None:
+            raise StoreError(obstacle)
+        elif ownership.newest is not None and remote.announced is not None and ownership.token == remote.announced:
+            created_ms = max(0, ownership.newest.created_ms)
+            await context.commit(ConfirmCheckpoint(checkpoint=remote.announced, created_ms=created_ms))
+
+    async def _claim(self, number: int) -> None:
+        """The first checkpoint has no records, since no leader uploads before it."""
+        store = self._ownership.store
+        async for key in store.list(TOPICS_PREFIX):
+            if (found := parse_key(key)) is not None and found.writer_id != self._context.image.quorum_id:
+                raise StoreError(f"{store.url} has the files of a backup or another cluster: choose an empty place")
+        token = await announce(self._context, number)
+        checkpoint = await self._checkpoint_of(self._context.image, {}, set(), number=number, token=token)
+        await publish(self._context, self._ownership, checkpoint, is_new_store=True)
+        logger().info("store claimed", url=store.url)
+
+    async def _write(self) -> WrittenCheckpoint:
+        context, previous, before = self._context, self._ownership.token, self._context.image
+        assert previous is not None
+        offsets = await self._current_offsets()
+        has_stale_groups = offsets is None
+        topic_ids = dict(before.topic_ids)
+        if offsets is None:
+            last = await read_checkpoint(self._ownership.store, previous.number)
+            topic_ids = {topic.name: topic.topic_id for topic in last.topics}
+            offsets = {
+                group_id: [(one.topic, one.partition, one.offset, one.metadata) for one in committed]
+                for group_id, committed in last.groups.items()
+            }
+        answered = await self._store_tails()
+        token = await announce(context, previous.number + 1)
+        image = context.image
+        same = {name for name, topic_id in topic_ids.items() if image.topic_ids.get(name) == topic_id}
+        offsets = dict(
+            await collect((group, [one for one in all_ if one[0] in same]) for group, all_ in offsets.items())
+        )
+        checkpoint = await self._checkpoint_of(image, offsets, answered, number=previous.number + 1, token=token)
+        await publish(context, self._ownership, checkpoint, is_new_store=False)
+        self.on_checkpoint()
+        written = _summary(checkpoint, has_stale_groups=has_stale_groups)
+        logger().info("checkpoint written", number=written.number, stale_partitions=len(written.stale_partitions))
+        if context.now_s >= self._sweep_at_s and (self._sweeping is None or self._sweeping.done()):
+            self._sweeping = self._tasks.start(self._sweep(checkpoint, image), "sweep")
+        return written
+
+    async def _current_offsets(self) -> OffsetsByGroup | None:
+        """None if a coordinator does not answer: then the checkpoint repeats the offsets of the one before."""
+        for _ in range(OFFSETS_ATTEMPTS):
+            with suppress(RefusedError, OutcomeUnknownError):
+                return await collect_all_offsets(self._context.image, self._context.coordinators.calls)
+            await asyncio.sleep(OFFSETS_PAUSE_S)
+        return None
+
+    async def _store_tails(self) -> set[Key]:
+        async def ask(broker_id: int) -> list[Key]:
+            with suppress(RefusedError, OutcomeUnknownError):
+                return await calls.call(broker_id, StoreTails(), timeout_s=TAILS_TIMEOUT_S + CALL_GRACE_S)
+            return []
+
+        calls, brokers = self._context.coordinators.calls, self._context.image.brokers.values()
+        answers = await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
+        return {key for keys in answers for key in keys}
+
+    async def _checkpoint_of(
+        self, image: Image, offsets: OffsetsByGroup, answered: set[Key], *, number: int, token: UUID
+    ) -> Checkpoint:
+        context = self._context
+        state = await cluster_state(
+            image,
+            {group_id: committed for group_id, committed in offsets.items() if committed},
+            topic_defaults=context.reconciler.topic_defaults,
+            control=context.authorizer.control,
+            now_ms=context.machine.clock.wall_ms(),
+        )
+        topics = await collect(_with_records(topic, image, answered) for topic in state.topics)
+        return replace(state, number=number, token=token, topics=tuple(topics))
+
+    async def _sweep(self, checkpoint: Checkpoint, image: Image) -> None:
+        context, began_s = self._context, self._context.now_s
+        try:
+            swept = await Sweep(context, self._ownership.store, checkpoint, image, self._settled).run()
+            self.foreign_count = swept.foreign_count
+            self.deleted_count += swept.deleted_count
+            self.troubles.pop("sweep", None)
+            if swept.is_last and checkpoint.token is not None:
+                await context.commit(
+                    EndSweeps(checkpoint=CheckpointToken(number=checkpoint.number, token=checkpoint.token))
+                )
+        except StoreError as error:
+            self._note_trouble("sweep", f"nothing more is deleted in the store: {error}")
+        except (RefusedError, OutcomeUnknownError, QuorumError):
+            return  # the next controller sweeps
+        finally:
+            self._sweep_at_s = context.now_s + SWEEP_PAUSE * (context.now_s - began_s)
+
+
+def _with_records(copy: TopicCopy, image: Image, answered: set[Key]) -> TopicCopy:
+    topic = image.topics[copy.topic_id]
+    if not is_stored(topic.configs):
+        return replace(copy, has_records=False)
+    partitions = []
+    for index, state in enumerate(topic.partitions):
+        stored = image.remote.partition(topic.topic_id, index)
+        partitions.append(
+            PartitionCopy(
+                manifest=stored.manifest if stored.has_records else None,
+                start_offset=stored.start_offset if stored.has_records else stored.next_offset,
+                end_offset=stored.next_offset,
+                last_leader_epoch=stored.last_leader_epoch if stored.has_records else -1,
+                size_bytes=stored.size_bytes if stored.has_records else 0,
+                leader_epoch=state.leader_epoch,
+            )
+        )
+    stale = tuple(index for index in range(len(partitions)) if (topic.topic_id, index) not in answered)
+    return replace(copy, partitions=tuple(partitions), stale_partitions=stale)
+
+
+def _summary(checkpoint: Checkpoint, *, has_stale_groups: bool) -> WrittenCheckpoint:
+    topics = checkpoint.topics
+    return WrittenCheckpoint(
+        number=checkpoint.number,
+        created_ms=checkpoint.created_ms,
+        stored_topics=[topic.name for topic in topics if topic.has_records],
+        other_topics=[topic.name for topic in topics if not topic.has_records],
+        groups_count=len(checkpoint.groups),
+        size_bytes=sum(copy.size_bytes for topic in topics for copy in topic.partitions),
+        stale_partitions=[f"{topic.name}-{index}" for topic in topics for index in topic.stale_partitions],
+        has_stale_groups=has_stale_groups,
+    )

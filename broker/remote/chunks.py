@@ -1,0 +1,133 @@
+"""Downloaded blocks of objects, and the cache that holds them.
+
+A chunk stays until its first read, or for `KEPT_UNREAD_S`. Such chunks and the downloads under way share a budget that
+is given out in the order of the requests. So however many readers there are, each download is used, and each reader
+gets its turn.
+"""
+
+import asyncio
+import struct
+from array import array
+from bisect import bisect_left, bisect_right, insort
+from typing import Final
+from uuid import UUID
+
+from archive.objects import ObjectHead
+from broker.remote.tasks import Budget
+from wire.record_batch import HEADER_BYTES, LENGTH_END
+
+CACHE_BYTES: Final = 56 << 20
+UNREAD_BYTES: Final = 32 << 20
+KEPT_UNREAD_S: Final = 1.0
+OVERHEAD_BYTES: Final = 4096
+_PREFIX: Final = struct.Struct(">qi11xi")  # base offset, length, last offset delta
+
+Source = tuple[UUID, int, int]
+"""A partition in one leader epoch, in which its offsets keep their records."""
+
+
+class Chunk:
+    """The batches for the offsets [base_offset, end_offset) of one object, without those that have no records."""
+
+    __slots__ = (
+        "aborts", "ahead", "base_offset", "data", "end_offset", "ends", "following", "positions", "size_bytes",
+        "source",
+    )  # fmt: skip
+
+    def __init__(self, source: Source, head: ObjectHead, index: int, data: bytes, *, ahead: int) -> None:
+        """`index` of a block; the one after the last stands for a hole at the object's end."""
+        blocks = head.blocks
+        self.source = source
+        self.base_offset = blocks[index - 1].end_offset if index else head.base_offset
+        self.end_offset = blocks[index].end_offset if index < len(blocks) else head.end_offset
+        self.following = tuple(dict.fromkeys((*(block.end_offset for block in blocks[index:]), head.end_offset)))
+        """Where the next chunks begin; the last of them is in the next object."""
+        self.aborts = tuple(
+            one for one in head.aborts if one.marker_offset >= self.base_offset and one.first_offset < self.end_offset
+        )
+        self.ahead = ahead
+        """How many chunks to download in advance when this one is read to its end."""
+        self.size_bytes = cost_of(head, index)
+        self.positions, self.ends = array("I", [0]), array("q")
+        """Of each batch: where it begins in `data`, and the offset after it."""
+        self.data = self._index(data)
+
+    def _index(self, data: bytes) -> bytes:
+        at, empty = 0, []
+        while at < len(data):
+            base_offset, length, last_offset_delta = _PREFIX.unpack_from(data, at)
+            if LENGTH_END + length > HEADER_BYTES:
+                self.positions.append(self.positions[-1] + LENGTH_END + length)
+                self.ends.append(base_offset + last_offset_delta + 1)
+            else:
+                empty.append(at)
+            at += LENGTH_END + length
+        starts = [0, *(position + HEADER_BYTES for position in empty)]
+        return b"".join(data[start:end] for start, end in zip(starts, [*empty, len(data)], strict=True))
+
+    def batches(
+        self, offset: int, *, max_bytes: int, upper_offset: int, enough_offset: int, at_least_one: bool
+    ) -> tuple[memoryview, int]:
+        """The batches from the one that holds `offset`, and the next offset; the limits are those of a log's read."""
+        positions, ends = self.positions, self.ends
+        first = bisect_right(ends, offset)
+        fitting = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + at_least_one)
+        end = max(first, min(fitting, bisect_right(ends, upper_offset), bisect_left(ends, enough_offset) + 1))
+        data = memoryview(self.data)[positions[first] : positions[end]]
+        if end == len(ends):
+            return data, max(offset, min(self.end_offset, upper_offset))
+        return data, ends[end - 1] if end > first else offset
+
+
+def cost_of(head: ObjectHead, index: int) -> int:
+    """About the memory of a chunk."""
+    return OVERHEAD_BYTES + (head.blocks[index].size_bytes if index < len(head.blocks) else 0)
+
+
+class ChunkCache:
+    def __init__(self) -> None:
+        self.budget = Budget(UNREAD_BYTES)
+        """A download takes the chunk's cost before it begins, and passes it on with `add`."""
+        self._by_source: dict[Source, list[Chunk]] = {}
+        self._unread: dict[Chunk, asyncio.TimerHandle] = {}
+        self._begun: dict[Chunk, None] = {}
+        self._finished: dict[Chunk, None] = {}
+        """Those that were read to their end go first. Both are in the order of their last reads."""
+        self._read_bytes = 0
+
+    def find(self, source: Source, offset: int) -> Chunk | None:
+        chunks = self._by_source.get(source, ())
+        at = bisect_right(chunks, offset, key=_base_offset)
+        return chunks[at - 1] if at and offset < chunks[at - 1].end_offset else None
+
+    def add(self, chunk: Chunk) -> None:
+        if self.find(chunk.source, chunk.base_offset) is not None:
+            self.budget.give_back(chunk.size_bytes)
+            return
+        insort(self._by_source.setdefault(chunk.source, []), chunk, key=_base_offset)
+        self._unread[chunk] = asyncio.get_running_loop().call_later(KEPT_UNREAD_S, self.on_read, chunk)
+        self._evict()
+
+    def on_read(self, chunk: Chunk, *, is_finished: bool = False) -> None:
+        self._begun.pop(chunk, None)
+        self._finished.pop(chunk, None)
+        (self._finished if is_finished else self._begun)[chunk] = None
+        if (timer := self._unread.pop(chunk, None)) is not None:
+            timer.cancel()
+            self._read_bytes += chunk.size_bytes
+            self.budget.give_back(chunk.size_bytes)
+
+    def _evict(self) -> None:
+        while self._read_bytes and self._read_bytes + self.budget.taken_bytes > CACHE_BYTES:
+            oldest = self._finished or self._begun
+            chunk = next(iter(oldest))
+            del oldest[chunk]
+            self._read_bytes -= chunk.size_bytes
+            chunks = self._by_source[chunk.source]
+            del chunks[bisect_left(chunks, chunk.base_offset, key=_base_offset)]
+            if not chunks:
+                del self._by_source[chunk.source]
+
+
+def _base_offset(chunk: Chunk) -> int:
+    return chunk.base_offset

@@ -1,0 +1,104 @@
+"""Manifests, pages and the heads of objects, through one small cache. These files never change under their name."""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Any, Final, TypeVar
+
+from archive.manifests import Entry, Manifest, entries_from
+from archive.objects import ObjectHead
+from archive.partition_files import PartitionFiles
+from archive.store import StoreError
+from broker.remote.context import Key
+from broker.remote.ownership import Ownership
+from broker.remote.tasks import Tasks
+
+CACHE_BYTES: Final = 8 << 20
+ENTRY_BYTES: Final = 350
+"""About what an entry, a block or an abort takes in memory."""
+AT_ONCE: Final = 16
+
+Content = TypeVar("Content", Manifest, tuple[Entry, ...], ObjectHead)
+
+
+class IndexFiles:
+    """All methods raise StoreError. A download is shared, and outlives a caller that is cancelled."""
+
+    def __init__(self, ownership: Ownership, tasks: Tasks) -> None:
+        self._ownership = ownership
+        self._tasks = tasks
+        self._cached: OrderedDict[str, Any] = OrderedDict()
+        self._cached_bytes = 0
+        self._loading: dict[str, asyncio.Task[Any]] = {}
+        self._turns = asyncio.Semaphore(AT_ONCE)
+
+    def files(self, key: Key) -> PartitionFiles:
+        return PartitionFiles(self._ownership.store, *key)
+
+    async def manifest(self, key: Key, name: str) -> Manifest:
+        return await self._get(name, lambda: self.files(key).read_manifest(name))
+
+    async def page(self, key: Key, entry: Entry) -> tuple[Entry, ...]:
+        objects = await self._get(f"{entry.name} {entry.base_offset}", lambda: self.files(key).read_page(entry))
+        return entries_from(objects, entry.base_offset)
+
+    async def head(self, key: Key, entry: Entry) -> ObjectHead:
+        return await self._get(entry.name, lambda: self.files(key).read_head(entry))
+
+    async def objects(
+        self, key: Key, manifest: Manifest, offset: int, *, since_ms: int = -1
+    ) -> AsyncGenerator[Entry, None]:
+        """The objects that end after `offset`, in order, without those whose records are older than `since_ms`."""
+        for page in (*entries_from(manifest.pages, offset), None):
+            if page is None or page.newest_ms >= since_ms:
+                for entry in entries_from(manifest.objects if page is None else await self.page(key, page), offset):
+                    if entry.newest_ms >= since_ms:
+                        yield entry
+
+    async def object_at(self, key: Key, manifest: Manifest, offset: int) -> Entry:
+        """The object that stands for an offset of the manifest."""
+        pages = entries_from(manifest.pages, offset)
+        return entries_from(await self.page(key, pages[0]) if pages else manifest.objects, offset)[0]
+
+    def add(self, name: str, content: Content) -> None:
+        self.forget(name)
+        self._cached[name] = content
+        self._cached_bytes += _size_of(content)
+        while self._cached_bytes > CACHE_BYTES:
+            self.forget(next(iter(self._cached)))
+
+    def forget(self, name: str) -> None:
+        if (content := self._cached.pop(name, None)) is not None:
+            self._cached_bytes -= _size_of(content)
+
+    async def _get(self, name: str, read: Callable[[], Awaitable[Content]]) -> Content:
+        content: Content | StoreError | None = self._cached.get(name)
+        if content is not None:
+            self._cached.move_to_end(name)
+        else:
+            if name not in self._loading:
+                self._loading[name] = self._tasks.start(self._load(name, read), "download of an index")
+            content = await asyncio.shield(self._loading[name])
+        if isinstance(content, StoreError):
+            raise type(content)(*content.args)
+        assert content is not None
+        return content
+
+    async def _load(self, name: str, read: Callable[[], Awaitable[Content]]) -> Content | StoreError:
+        try:
+            async with self._turns:
+                content = await read()
+        except StoreError as error:
+            return error
+        finally:
+            del self._loading[name]
+        self.add(name, content)
+        return content
+
+
+def _size_of(content: Manifest | tuple[Entry, ...] | ObjectHead) -> int:
+    if isinstance(content, Manifest):
+        return ENTRY_BYTES * (2 + len(content.pages) + len(content.objects))
+    return ENTRY_BYTES * (
+        2 + (len(content) if isinstance(content, tuple) else len(content.blocks) + len(content.aborts))
+    )

@@ -1,0 +1,257 @@
+"""Looks after the stored partitions that this broker leads: starts their uploads, and frees their disks.
+
+Uploads wait for the store; the starts need only the quorum, so retention and trims go on while the store is down.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from archive.store import StoreError
+from broker.event_log import logger
+from broker.remote import starts
+from broker.remote.commits import Commits
+from broker.remote.context import Key, RemoteContext
+from broker.remote.index_files import IndexFiles
+from broker.remote.led_partition import LedPartition
+from broker.remote.ownership import Ownership
+from broker.remote.reads import gap_reason
+from broker.remote.tasks import Tasks, wait_for_event
+from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
+from broker.replication.replica import Replica
+from broker.steps import Pace
+from logstore.log_config import KEEP_ALL
+from wire.errors import RefusedError
+
+TICK_S: Final = 1.0
+UPLOADS_AT_ONCE: Final = 16
+RETRY_FIRST_S: Final = 0.25
+RETRY_MAX_S: Final = 8.0
+FAILURES_REPORTED: Final = 2
+TAILS_POLL_S: Final = 0.05
+CONFIRM_TIMEOUT_S: Final = 2.0
+
+
+class Leaders:
+    def __init__(self, context: RemoteContext, ownership: Ownership, index: IndexFiles, tasks: Tasks) -> None:
+        self.uploads = Uploads(context, index)
+        self.commits = Commits(context)
+        self.failures = 0
+        self.partitions: dict[Key, LedPartition] = {}
+        self._context = context
+        self._ownership = ownership
+        self._index = index
+        self._tasks = tasks
+        self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
+        self._is_due = asyncio.Event()
+        self._retention_due_s = context.now_s + min(TICK_S, context.config.log_retention_check_interval_ms / 1000)
+        self._moving: asyncio.Task[None] | None = None
+        self._unchecked: dict[LedPartition, None] = {}
+        """Those whose logs wait for a check of the total retention."""
+        self._blind_brokers: set[int] = set()
+        """Brokers for which a disk is not freed, since they have not seen the store."""
+
+    def check_soon(self) -> None:
+        self._is_due.set()
+
+    def check_retention_soon(self) -> None:
+        self._retention_due_s = 0.0
+        self._is_due.set()
+
+    async def run(self, is_used: Callable[[], bool]) -> None:
+        while True:
+            await wait_for_event(self._is_due, TICK_S if is_used() or self.partitions else None)
+            await self._find_partitions()
+            if self._context.now_s >= self._retention_due_s:
+                self._retention_due_s = (
+                    self._context.now_s + self._context.config.log_retention_check_interval_ms / 1000
+                )
+                self._unchecked = dict.fromkeys(self.partitions.values())
+                for led in self._unchecked:
+                    led.is_retention_due = True
+            pace = Pace()
+            for led in list(self.partitions.values()):
+                self._upload_if_due(led)
+                await pace.pause_if_due()
+            if self._moving is None or self._moving.done():
+                self._moving = self._tasks.start(self._move_starts(), "starts of stored partitions")
+
+    async def _find_partitions(self) -> None:
+        for key, led in list(self.partitions.items()):
+            if not led.is_current:
+                del self.partitions[key]
+                if led.upload is not None:
+                    led.upload.cancel()
+        pace = Pace()
+        for replica in list(self._context.reconciler.replicas.values()):
+            if replica.log.config.remote_storage_enable and replica.is_leader and replica.key not in self.partitions:
+                self.partitions[replica.key] = LedPartition(self._context, replica, replica.leader_epoch)
+            await pace.pause_if_due()
+
+    # ---- uploads
+
+    def _upload_if_due(self, led: LedPartition) -> None:
+        if not led.is_current:
+            return
+        try:
+            led.measure()
+            if led.upload is not None or self._context.now_s < led.retry_at_s or not self._ownership.is_owner:
+                return
+            if is_manifest_due(led, self._context.machine.clock.wall_ms()):
+                led.upload = self._tasks.start(self._upload(led), "upload")
+            else:
+                led.failure, led.failures_count = None, 0
+        except (RefusedError, OSError) as error:
+            self._on_failure(led, str(error))
+
+    async def _upload(self, led: LedPartition) -> None:
+        try:
+            async with self._turns:
+                change = await self.uploads.next_manifest(led) if self._ownership.is_owner and led.is_current else None
+            if change is not None:
+                former = led.stored.manifest
+                await self.commits.commit(change, is_urgent=led.wanted_offset > 0)
+                if former is not None:
+                    self._index.forget(former)
+        except (StoreError, RefusedError, OSError) as error:
+            self._on_failure(led, str(error))
+            return
+        finally:
+            led.upload = None
+        if has_gap(led, led.stored) and led.stored.has_records:
+            self._on_failure(led, gap_reason(led.log, led.stored))
+            return
+        led.failure, led.failures_count = None, 0
+        if change is not None:
+            self._upload_if_due(led)
+
+    def _on_failure(self, led: LedPartition, reason: str) -> None:
+        if not led.is_current:
+            return
+        self.failures += 1
+        led.failure, led.failures_count = reason, led.failures_count + 1
+        pause_s = min(RETRY_FIRST_S * 2 ** min(led.failures_count, 10), RETRY_MAX_S)
+        led.retry_at_s = self._context.now_s + pause_s
+        if led.failures_count == FAILURES_REPORTED:
+            logger().error("partition not stored", log=led.log.name, reason=reason)
+
+    async def store_tails(self, timeout_s: float) -> list[Key]:
+        """Upload all that is stable now; returns the partitions for which that is done, or that are not copied."""
+        deadline_s = self._context.now_s + timeout_s
+        if not self._ownership.is_owner and not await self._confirm():
+            return []
+        await self._context.host.wait_until_idle()
+        await self._find_partitions()
+        waiting: dict[LedPartition, tuple[int, int] | None] = dict.fromkeys(self.partitions.values())
+        done: list[Key] = []
+        pace = Pace()
+        while waiting and self._context.now_s < deadline_s:
+            for led in list(waiting):
+                waiting[led] = target = waiting[led] or self._want_tail(led)
+                if not led.is_current or (target is not None and led.failures_count > target[1]):
+                    del waiting[led]
+                elif target is not None and self._has_stored(led, target[0]):
+                    del waiting[led]
+                    done.append(led.replica.key)
+                await pace.pause_if_due()
+            if waiting:
+                await asyncio.sleep(TAILS_POLL_S)
+        return done
+
+    def _want_tail(self, led: LedPartition) -> tuple[int, int] | None:
+        """The offset to wait for, and the failures so far; None while a new leader does not know what is committed."""
+        if not led.is_current or not led.replica.knows_high_watermark:
+            return None
+        led.retry_at_s, failures_count = 0.0, led.failures_count
+        with suppress(RefusedError):
+            led.wanted_offset = 0 if led.log.config.remote_log_copy_disable else storable_end(led.log)
+            return led.wanted_offset, failures_count
+        return None
+
+    def _has_stored(self, led: LedPartition, offset: int) -> bool:
+        """A copy that is being replaced does not count, however far it reaches."""
+        log, stored = led.log, led.stored
+        if led.upload is None:
+            self._upload_if_due(led)
+        end_offset = max(stored.next_offset, 0 if stored.has_records else log.log_start_offset)
+        if end_offset < offset or (led.upload is not None and needs_fresh_copy(led, stored)):
+            return False
+        if led.wanted_offset <= offset:
+            led.wanted_offset = 0
+        return True
+
+    # ---- starts
+
+    async def _move_starts(self) -> None:
+        context, pace = self._context, Pace()
+        unchecked, self._unchecked = self._unchecked, {}
+        is_full, seeing = bool(context.space.full_disks()), {*context.image.remote.seeing_brokers}
+        blind: set[int] = set()
+        committing = []
+        for led in list(self.partitions.values()):
+            await pace.pause_if_due()
+            if not led.is_current or (state := context.image.partition(*led.replica.key)) is None:
+                continue
+            unseen = {*state.replicas} - seeing
+            if led.stored.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
+                blind |= unseen
+            with suppress(RefusedError, OSError):  # the disk reports its own failures
+                change = starts.next_start(
+                    led,
+                    context.machine.clock.wall_ms(),
+                    may_free=self._ownership.is_owner and not unseen,
+                    is_retention_due=is_full or led in unchecked,
+                    is_full=is_full,
+                )
+                if change is not None:
+                    committing.append(self.commits.commit(change, is_urgent=is_full))
+        self._blind_brokers = blind
+        await asyncio.gather(*committing)
+        await self._follow_image()
+
+    async def _follow_image(self) -> None:
+        """Records that only the store will have leave the disk after one more look at the store."""
+        due = [
+            led
+            for led in self.partitions.values()
+            if led.is_current and starts.deletable_offset(led, may_free=True) > led.log.log_start_offset
+        ]
+        may_free = bool(due) and self._ownership.is_owner and await self._confirm()
+        pace = Pace()
+        for led in due:
+            if led.is_current:
+                with suppress(RefusedError, OSError):
+                    starts.follow_image(led, may_free=may_free)
+            await pace.pause_if_due()
+
+    async def _confirm(self) -> bool:
+        looking = self._tasks.start(self._ownership.confirm(), "look at the store")
+        await asyncio.wait([looking], timeout=CONFIRM_TIMEOUT_S)
+        return looking.done() and looking.result()
+
+    # ---- for operators
+
+    @property
+    def waiting_bytes(self) -> int:
+        return sum(led.waiting_bytes for led in self.partitions.values())
+
+    def measure(self, replica: Replica) -> int:
+        """The bytes that wait in one partition."""
+        led = self.partitions.get(replica.key)
+        if led is None or not led.is_current:
+            led = LedPartition(self._context, replica, replica.leader_epoch)
+        with suppress(RefusedError, OSError):
+            led.measure()
+        return led.waiting_bytes
+
+    def troubles(self) -> list[str]:
+        failing = [led for led in self.partitions.values() if led.failures_count >= FAILURES_REPORTED]
+        found = []
+        if failing:
+            others = f" and {len(failing) - 1} more partitions are" if len(failing) > 1 else " is"
+            found.append(f"{failing[0].log.name}{others} not stored: {failing[0].failure}")
+        brokers = self._context.image.brokers
+        if down := sorted(one for one in self._blind_brokers if one in brokers and brokers[one].fenced):
+            found.append(f"no disk is freed for the replicas of brokers {down} until they have seen the store once")
+        return found

@@ -1,0 +1,66 @@
+"""A stored partition that this broker leads, in one leader epoch: what waits for the store, and what is under way."""
+
+import asyncio
+from dataclasses import dataclass, field
+
+from archive.manifests import Entry
+from broker.remote.context import RemoteContext
+from broker.replication.replica import Replica
+from logstore.partition_log import PartitionLog
+from logstore.tiered_log import bytes_from, position_of
+from metadata.remote.remote_state import StoredPartition
+from wire.errors import ErrorCode, RefusedError
+
+
+@dataclass(slots=True, eq=False)
+class LedPartition:
+    context: RemoteContext
+    replica: Replica
+    leader_epoch: int
+    upload: asyncio.Task[None] | None = None
+    wanted_offset: int = 0
+    """A checkpoint waits for the records below it."""
+    is_retention_due: bool = False
+    """For the objects; the log has its own check."""
+    oldest: tuple[str, Entry] | None = None
+    """A manifest's name and its first object, so that retention makes no request until that expires."""
+    copied_clean_end: int = 0
+    """Of a compacted log: how far the cleaner was when the last fresh copy began."""
+    failure: str | None = None
+    failures_count: int = 0
+    retry_at_s: float = 0.0
+    waiting_bytes: int = 0
+    """As last measured."""
+    _position: tuple[int, int, int] = field(default=(-1, 0, 0), init=False)
+
+    @property
+    def log(self) -> PartitionLog:
+        return self.replica.log
+
+    @property
+    def stored(self) -> StoredPartition:
+        return self.context.stored(self.replica.key)
+
+    @property
+    def is_current(self) -> bool:
+        log = self.replica.log
+        return self.replica.leader_epoch == self.leader_epoch and log.config.remote_storage_enable and not log.is_closed
+
+    def check_current(self) -> None:
+        if not self.is_current:
+            raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker no longer stores {self.log.name}")
+
+    def measure(self) -> None:
+        """Update `waiting_bytes`; raises as `bytes_from`."""
+        is_copied = not self.log.config.remote_log_copy_disable
+        self.waiting_bytes = self.bytes_from(self.stored.next_offset) if is_copied else 0
+
+    def bytes_from(self, offset: int) -> int:
+        """Of the log, from `offset` to its end; raises OSError and KAFKA_STORAGE_ERROR."""
+        log = self.log
+        offset = max(offset, log.log_start_offset)
+        if offset >= log.log_end_offset:
+            return 0
+        if self._position[:2] != (offset, log.log_start_offset):
+            self._position = offset, log.log_start_offset, position_of(log, offset)
+        return bytes_from(log, offset, self._position[2])

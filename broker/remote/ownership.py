@@ -1,0 +1,165 @@
+"""Whether the store at this node's URL is its cluster's: the newest checkpoint has a token that the quorum announced.
+
+Invariant (R3): a node uploads, frees its disk and sweeps only if that held at its last look. So a new cluster, an old
+copy of the data folders, a changed URL and a folder that is not shared change nothing in a store, and lose nothing.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from archive.checkpoints import CheckpointHead, checkpoint_numbers, read_checkpoint_head
+from archive.store import Store, StoreError
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.remote.context import RemoteContext
+from broker.remote.tasks import wait_for_event
+from metadata.remote.remote_changes import SeeStore
+from metadata.remote.remote_state import CheckpointToken
+from wire.errors import RefusedError
+
+LOOK_S: Final = 10.0
+RETRY_FIRST_S: Final = 0.1
+RETRY_MAX_S: Final = 3.0
+LOOK_TIMEOUT_S: Final = 20.0
+DOUBT_S: Final = 2.0
+"""A checkpoint and its token reach a node at different times, so a mismatch counts only if it lasts."""
+
+
+class Ownership:
+    def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
+        self.newest: CheckpointHead | None = None
+        """None if the store was empty at the last look that had a result."""
+        self._context = context
+        self._on_owned = on_owned
+        self._store: Store | None = None
+        self._failure: str | None = "the node has not looked at it yet"
+        self._doubted_since_s: float | None = None
+        self._looking = asyncio.Lock()
+        self._is_due = asyncio.Event()
+        self._logged: str | None = None
+
+    @property
+    def store(self) -> Store:
+        """Raises StoreError."""
+        if self._store is None:
+            if not (url := self._context.config.remote.url):
+                raise StoreError("remote.storage.url is not set: give every node the same one")
+            self._store = self._context.machine.open_store(url)
+        return self._store
+
+    @property
+    def token(self) -> CheckpointToken | None:
+        newest = self.newest
+        if newest is None or newest.token is None:
+            return None
+        return CheckpointToken(number=newest.number, token=newest.token)
+
+    @property
+    def is_owner(self) -> bool:
+        remote, token = self._context.image.remote, self.token
+        return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
+
+    async def look(self) -> None:
+        """Find the newest checkpoint; raises StoreError."""
+        async with self._looking:
+            try:
+                await self._look()
+            except StoreError as error:
+                self._failure = str(error)
+                raise
+            self._failure = None
+
+    async def _look(self) -> None:
+        store = self.store
+        try:
+            async with asyncio.timeout(LOOK_TIMEOUT_S):
+                numbers = await checkpoint_numbers(store)
+                if not numbers:
+                    self.newest = None
+                elif not (self.newest is not None and self.newest.number == numbers[-1] and self.is_owner):
+                    self.newest = await read_checkpoint_head(store, numbers[-1])
+        except TimeoutError:
+            raise StoreError(f"{store.url} does not answer within {LOOK_TIMEOUT_S:g} s") from None
+
+    async def confirm(self) -> bool:
+        """Whether the store is this cluster's now."""
+        with suppress(StoreError):
+            await self.look()
+        return self.is_owner
+
+    def look_soon(self) -> None:
+        self._is_due.set()
+
+    async def run(self, is_used: Callable[[], bool]) -> None:
+        """Look regularly, and report the result to the quorum, until cancelled."""
+        pause_s = RETRY_FIRST_S
+        while True:
+            if not is_used():
+                await wait_for_event(self._is_due, None)
+                continue
+            if await self.confirm():
+                self._doubted_since_s, pause_s = None, RETRY_FIRST_S
+                self._on_owned()
+            elif self._doubted_since_s is None:
+                self._doubted_since_s = self._context.now_s
+            self._log_change()
+            if await self._report() and self.is_owner:
+                await wait_for_event(self._is_due, LOOK_S)
+            else:
+                await wait_for_event(self._is_due, pause_s)
+                pause_s = min(2 * pause_s, RETRY_MAX_S)
+
+    async def _report(self) -> bool:
+        """A store that fails changes nothing: it may be the right one. Returns whether the image is up to date."""
+        context, sees = self._context, self.is_owner
+        has_result = self._failure is None or self._store is None
+        is_known = sees == (context.config.node_id in context.image.remote.seeing_brokers)
+        if is_known or not (sees or (has_result and self.trouble)):
+            return True
+        try:
+            await context.commit(SeeStore(broker_id=context.config.node_id, sees=sees))
+        except (RefusedError, OutcomeUnknownError):
+            return False
+        return True
+
+    def _log_change(self) -> None:
+        if (trouble := self.trouble) != self._logged:
+            self._logged = trouble
+            if trouble is None:
+                logger().warning("store in use again", url=self.store.url)
+            else:
+                logger().error("store not in use", reason=trouble)
+
+    @property
+    def trouble(self) -> str | None:
+        """Why the node has not used the store for a while."""
+        since_s = self._doubted_since_s
+        return None if since_s is None or self._context.now_s - since_s < DOUBT_S else self.obstacle
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why the node does not use the store, and what to do; None if it does."""
+        if self._failure is not None or self.is_owner:
+            return self._failure
+        image, url, newest = self._context.image, self.store.url, self.newest
+        if newest is None and not image.remote.has_records:
+            return f"{url} has no checkpoint of the controller yet: check that all nodes have the same, shared store"
+        if newest is None:
+            return (
+                f"{url} is empty, although the cluster has stored records: check remote.storage.url, and that all "
+                "nodes share the folder. If the store is lost, switch remote.storage.enable off for all topics, then on"
+            )
+        if newest.token is None:
+            return f"{url} is a backup, not a cluster's store: give remote.storage.url another place"
+        take_over = f"`kraft restore '{url}' --take-over`"
+        if newest.cluster_id != image.cluster_id:
+            return (
+                f"{url} belongs to cluster {newest.cluster_id}: give remote.storage.url another place, or run "
+                f"{take_over} if this cluster replaces that one"
+            )
+        return (
+            f"checkpoint {newest.number} in {url} is unknown to this cluster's metadata, which is older or a copy: "
+            f"unless another copy of the cluster still runs, run {take_over}"
+        )

@@ -1,0 +1,87 @@
+"""A replica of a tiered partition that starts empty gets the producers below its start from the leader.
+
+It does not fetch before that. Otherwise it would not know a producer whose last batches are only in the store, and as
+the next leader it would write that producer's retry a second time (S13).
+"""
+
+import asyncio
+from typing import Final
+from uuid import UUID
+
+from broker.calls.messages import BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.remote.context import Key, RemoteContext
+from broker.remote.tasks import Tasks
+from broker.replication.replica import Replica
+from broker.steps import Pace
+from logstore.tiered_log import adopt_producers, lacks_producers, producers_before
+from wire.errors import ErrorCode, RefusedError
+
+TIMEOUT_S: Final = 60.0
+RETRY_S: Final = 0.2
+
+
+class ProducersBefore(BrokerCall[bytes | None], frozen=True):
+    """The snapshot of a partition's producers below an offset; None if the leader's log does not have that offset."""
+
+    topic_id: UUID
+    partition: int
+    offset: int
+
+
+class ProducerSnapshots:
+    def __init__(self, context: RemoteContext, tasks: Tasks) -> None:
+        self._context = context
+        self._tasks = tasks
+        self._asking: dict[Key, tuple[int, asyncio.Task[None]]] = {}
+        self._answered: dict[Key, tuple[Replica, int, int]] = {}
+        """The log's generation and start for which the leader has answered."""
+        context.coordinators.calls.incoming.serve(ProducersBefore, self._answer)
+
+    def is_known(self, replica: Replica, leader_id: int) -> bool:
+        """Whether an empty log may fetch; if not, the leader is asked. Raises KAFKA_STORAGE_ERROR."""
+        log, key = replica.log, replica.key
+        are_deleted = self._context.stored(key).start_offset >= log.log_start_offset
+        if are_deleted or self._answered.get(key) == _state_of(replica) or not lacks_producers(log):
+            return True
+        asked = self._asking.get(key)
+        if asked is None or asked[0] != leader_id or asked[1].done():
+            if asked is not None:
+                asked[1].cancel()
+            self._asking[key] = leader_id, self._tasks.start(self._ask(replica, leader_id), "request for producers")
+        return False
+
+    def forget_closed(self) -> None:
+        self._answered = {key: known for key, known in self._answered.items() if not known[0].log.is_closed}
+        self._asking = {key: asked for key, asked in self._asking.items() if not asked[1].done()}
+
+    async def _ask(self, replica: Replica, leader_id: int) -> None:
+        log, asked_for = replica.log, _state_of(replica)
+        call = ProducersBefore(log.topic_id, log.partition, log.log_start_offset)
+        try:
+            snapshot = await self._context.coordinators.calls.call(leader_id, call, timeout_s=TIMEOUT_S)
+            if asked_for != _state_of(replica) or replica.is_leader or log.is_closed or not lacks_producers(log):
+                return
+            if snapshot is not None:
+                adopt_producers(log, snapshot)
+            self._answered[replica.key] = asked_for
+        except (RefusedError, OutcomeUnknownError, OSError) as error:
+            logger().info("producers of a new replica not received", log=log.name, reason=str(error))
+            await asyncio.sleep(RETRY_S)
+
+    async def _answer(self, call: ProducersBefore) -> bytes | None:
+        replica = self._context.host.replica(call.topic_id, call.partition)
+        log = replica.log
+        if not replica.is_leader:
+            raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {log.name}")
+        if not len(log.segments) or not log.log_start_offset <= call.offset <= log.log_end_offset:
+            return None
+        try:
+            return await Pace().finish(producers_before(log, call.offset))
+        except OSError as error:
+            raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.name} can't be read: {error}") from None
+
+
+def _state_of(replica: Replica) -> tuple[Replica, int, int]:
+    return replica, replica.log.generation, replica.log.log_start_offset

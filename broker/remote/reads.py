@@ -1,0 +1,187 @@
+"""Reads of records that are only in the store. A read never waits: it takes from the cache or starts a download.
+
+A download belongs to no fetch, so it ends also if every fetch is shorter than it. An answer comes from one object, with
+the aborted transactions of that object (T1). Invariant (R4): a failure is a retriable error, never a skip.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from archive.store import StoreError
+from broker.errors import StoreUnavailableError
+from broker.event_log import logger
+from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of
+from broker.remote.context import RemoteContext
+from broker.remote.index_files import IndexFiles
+from broker.remote.tasks import Tasks
+from broker.replication.stored_records import StoredRead, StoredSlice
+from logstore.log_answers import LogSlice
+from logstore.partition_log import PartitionLog
+from metadata.remote.remote_state import StoredPartition
+
+AHEAD_MAX: Final = 8
+DOWNLOADS_MAX: Final = 2_000
+"""Including those that wait for their turn. A read beyond it starts none, and its reader asks again."""
+FAILURE_KEPT_S: Final = 1.0
+TROUBLE_KEPT_S: Final = 30.0
+WANTED_S: Final = 0.6
+"""A download that no read has asked for in this time may have lost its reader."""
+ASKS_AGAIN_S: Final = 0.02
+
+
+@dataclass(slots=True)
+class _Download:
+    log: PartitionLog
+    on_end: Callable[[], None]
+    ahead: int
+    asked_s: float | None = None
+    """None: it is in advance, and no read has asked for it."""
+    failure: str | None = field(default=None, init=False)
+
+
+def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
+    return (
+        f"offsets {stored.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
+        "nor in a known manifest; if health names no other cause, give them up with `kraft topic trim`"
+    )
+
+
+class StoredReads:
+    def __init__(self, context: RemoteContext, index: IndexFiles, tasks: Tasks) -> None:
+        self.cache = ChunkCache()
+        self.downloaded_bytes = self.failures = 0
+        self._context = context
+        self._index = index
+        self._tasks = tasks
+        self._downloads: dict[tuple[Source, int], _Download] = {}
+        self._trouble: tuple[str, float] | None = None
+
+    @property
+    def trouble(self) -> str | None:
+        if self._trouble is None or self._context.now_s - self._trouble[1] > TROUBLE_KEPT_S:
+            return None
+        return self._trouble[0]
+
+    def read(self, wanted: StoredRead) -> StoredSlice:
+        log, offset = wanted.log, wanted.offset
+        source = log.topic_id, log.partition, wanted.leader_epoch
+        while offset < log.log_start_offset:
+            if (chunk := self.cache.find(source, offset)) is None:
+                self._ask_for(source, offset, wanted)
+                return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
+            if chunk.ends and offset < chunk.ends[-1]:
+                return self._slice(chunk, offset, wanted)
+            self.cache.on_read(chunk, is_finished=True)
+            offset = chunk.end_offset
+        return StoredSlice(LogSlice(b"", offset, offset))
+
+    def _slice(self, first: Chunk, offset: int, wanted: StoredRead) -> StoredSlice:
+        """Take batches from this chunk and the next ones of its object."""
+        parts: list[memoryview] = []
+        aborts: dict[tuple[int, int], None] = {}
+        chunk: Chunk | None = first
+        left_bytes, enough_offset, start_offset = wanted.max_bytes, offset + wanted.max_offsets, offset
+        while chunk is not None and offset < enough_offset:
+            data, offset = chunk.batches(
+                offset,
+                max_bytes=left_bytes,
+                upper_offset=wanted.upper_offset,
+                enough_offset=enough_offset,
+                at_least_one=wanted.at_least_one and not parts,
+            )
+            if not data:
+                break
+            parts.append(data)
+            left_bytes -= len(data)
+            for one in chunk.aborts:
+                if one.marker_offset >= start_offset and one.first_offset < offset:
+                    aborts[one.producer_id, one.first_offset] = None
+            self.cache.on_read(chunk, is_finished=offset == chunk.end_offset)
+            if offset < chunk.end_offset:
+                break
+            self._read_ahead(chunk, wanted)
+            chunk = self.cache.find(chunk.source, offset) if offset < first.following[-1] else None
+        if not parts:
+            return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
+        # A copy, since a slow client would keep a whole chunk in memory for a part of it.
+        batches = b"".join(parts)
+        return StoredSlice(LogSlice(batches, int.from_bytes(batches[:8], "big"), offset), tuple(aborts))
+
+    def _ask_for(self, source: Source, offset: int, wanted: StoredRead) -> None:
+        download = self._downloads.get((source, offset))
+        if download is None and len(self._downloads) < DOWNLOADS_MAX:
+            download = self._start(source, offset, _Download(wanted.log, wanted.on_download, 1))
+        if download is not None:
+            download.asked_s = self._context.now_s
+            if download.failure is not None:
+                raise StoreUnavailableError(wanted.log.name, download.failure)
+
+    def _read_ahead(self, chunk: Chunk, wanted: StoredRead) -> None:
+        """Only with budget to spare, so that it delays no reader that waits."""
+        budget = self.cache.budget
+        spare_count = (budget.limit_bytes // 2 - budget.taken_bytes) // chunk.size_bytes
+        for offset in chunk.following[: chunk.ahead]:
+            if offset >= wanted.log.log_start_offset or spare_count <= 0:
+                return
+            if (chunk.source, offset) not in self._downloads and self.cache.find(chunk.source, offset) is None:
+                spare_count -= 1
+                ahead = min(2 * chunk.ahead, AHEAD_MAX)
+                self._start(chunk.source, offset, _Download(wanted.log, wanted.on_download, ahead))
+
+    def _start(self, source: Source, offset: int, download: _Download) -> _Download:
+        self._downloads[source, offset] = download
+        self._tasks.start(self._run(source, offset, download), "download")
+        return download
+
+    async def _run(self, source: Source, offset: int, download: _Download) -> None:
+        try:
+            await self._download(source, offset, download)
+        except StoreError as error:
+            download.failure = str(error)
+            self.on_failure(download.log, error)
+            download.on_end()
+            await asyncio.sleep(FAILURE_KEPT_S)
+        finally:
+            del self._downloads[source, offset]
+        download.on_end()
+
+    def on_failure(self, log: PartitionLog, error: StoreError) -> None:
+        self.failures += 1
+        if self.trouble is None:
+            logger().error("read from the store failed", log=log.name, reason=str(error))
+        self._trouble = f"readers of {log.name} wait: {error}", self._context.now_s
+
+    async def _download(self, source: Source, offset: int, download: _Download) -> None:
+        key, index = download.log.key, self._index
+        stored = self._context.stored(key)
+        if offset >= stored.next_offset:
+            raise StoreError(gap_reason(download.log, stored))
+        if stored.manifest is None or offset < stored.start_offset:
+            return  # deleted meanwhile, as the next read finds
+        entry = await index.object_at(key, await index.manifest(key, stored.manifest), offset)
+        head = await index.head(key, entry)
+        at, data = head.block_index(offset), b""
+        began_s = self._context.now_s
+        await self.cache.budget.take(cost_of(head, at))
+        is_added = False
+        try:
+            if self._context.now_s - began_s < WANTED_S or await self._is_wanted(download):
+                if at < len(head.blocks):
+                    data = await index.files(key).read_blocks(entry, head.blocks[at : at + 1])
+                self.downloaded_bytes += len(data)
+                self.cache.add(Chunk(source, head, at, data, ahead=download.ahead))
+                is_added = True
+        finally:
+            if not is_added:
+                self.cache.budget.give_back(cost_of(head, at))
+
+    async def _is_wanted(self, download: _Download) -> bool:
+        """After a long wait for its turn: a fetch that still waits asks again when it is woken."""
+        asked_s = download.asked_s
+        if asked_s is None or self._context.now_s - asked_s < WANTED_S:
+            return True
+        download.on_end()
+        await asyncio.sleep(ASKS_AGAIN_S)
+        return download.asked_s != asked_s

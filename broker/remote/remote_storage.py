@@ -1,0 +1,88 @@
+"""The node's side of the cluster's store. It loads `StoreService` when the first topic is stored, and not before."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from metadata.remote.remote_changes import NewStart, StorePartitions
+from metadata.remote.topic_rules import is_stored
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from broker.remote.context import RemoteContext
+    from broker.remote.service import StoreService
+    from broker.replication.replica import Replica
+    from broker.replication.stored_records import StoredRead, StoredSlice
+    from logstore.log_answers import TimestampOffset
+    from logstore.partition_log import PartitionLog
+    from metadata.broker_reports import StoreReport
+    from metadata.delta import Delta
+    from metadata.image import Image
+    from metadata.remote.remote_state import StoredPartition
+
+
+class RemoteStorage:
+    """`StoredRecords` for the replicas. Used on the node's loop."""
+
+    def __init__(self, context: RemoteContext) -> None:
+        self.stored_topics: set[UUID] = set()
+        self._context = context
+        self._service: StoreService | None = None
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a topic is stored, or the store still has files of one that was."""
+        return bool(self.stored_topics) or not self._context.image.remote.is_swept
+
+    @property
+    def service(self) -> StoreService:
+        if self._service is None:
+            from broker.remote.service import StoreService  # noqa: PLC0415 - see the module's docstring
+
+            self._service = StoreService(self._context, is_used=lambda: self.is_used)
+        return self._service
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        self.stored_topics -= delta.deleted_topics.keys() | delta.changed_configs
+        for topic_id in delta.created_topics | delta.changed_configs:
+            if is_stored(image.topics[topic_id].configs):
+                self.stored_topics.add(topic_id)
+        if self._service is not None or self.is_used:
+            self.service.on_image_change(image, delta)
+
+    def report(self) -> StoreReport | None:
+        return self.service.report() if self.is_used else None
+
+    def waiting_bytes(self, replica: Replica) -> int:
+        """Of a stored partition that this broker leads: what the store does not have yet."""
+        return self.service.leaders.measure(replica)
+
+    def apply_retention(self) -> None:
+        if self._service is not None:
+            self._service.leaders.check_retention_soon()
+
+    async def close(self) -> None:
+        if self._service is not None:
+            await self._service.close()
+
+    # ---- for replicas
+
+    def stored(self, log: PartitionLog) -> StoredPartition:
+        return self._context.host.image().remote.partition(log.topic_id, log.partition)
+
+    def read(self, wanted: StoredRead) -> StoredSlice:
+        return self.service.reads.read(wanted)
+
+    async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
+        return await self.service.searches.find_timestamp(log, timestamp_ms)
+
+    async def newest_ms(self, log: PartitionLog) -> int:
+        return await self.service.searches.newest_ms(log)
+
+    async def trim(self, log: PartitionLog, leader_epoch: int, offset: int, *, timeout_s: float) -> None:
+        start = NewStart(topic_id=log.topic_id, partition=log.partition, leader_epoch=leader_epoch, start_offset=offset)
+        await self._context.commit(StorePartitions(changes=(start,)), timeout_s=timeout_s)
+
+    def has_producers(self, replica: Replica, leader_id: int) -> bool:
+        return self.service.producers.is_known(replica, leader_id)

@@ -1,0 +1,89 @@
+"""All parts of a node that use the cluster's store: built, started and stopped together."""
+
+from collections.abc import Callable
+
+from broker.remote.checkpoints import Checkpoints
+from broker.remote.context import RemoteContext
+from broker.remote.index_files import IndexFiles
+from broker.remote.leaders import Leaders
+from broker.remote.ownership import Ownership
+from broker.remote.producer_snapshots import ProducerSnapshots
+from broker.remote.reads import StoredReads
+from broker.remote.searches import StoredSearches
+from broker.remote.take_over import TakeOver
+from broker.remote.tasks import Tasks
+from metadata.bounds import MAX_MESSAGE_CHARACTERS
+from metadata.broker_reports import StoreReport
+from metadata.delta import Delta
+from metadata.image import Image
+from metadata.remote.remote_state import CheckpointToken
+
+
+class StoreService:
+    """Used on the node's loop. Its loops rest while `is_used` is false."""
+
+    def __init__(self, context: RemoteContext, *, is_used: Callable[[], bool]) -> None:
+        self._context = context
+        self._is_used = is_used
+        self._tasks = tasks = Tasks(context.host.on_bug)
+        self.ownership = Ownership(context, on_owned=self._on_owned)
+        index = IndexFiles(self.ownership, tasks)
+        self.reads = StoredReads(context, index, tasks)
+        self.searches = StoredSearches(context, index, self.reads)
+        self.producers = ProducerSnapshots(context, tasks)
+        self.leaders = Leaders(context, self.ownership, index, tasks)
+        self.checkpoints = Checkpoints(context, self.ownership, self.leaders, tasks)
+        self._checkpoint = context.image.remote.checkpoint
+        self._was_used = False
+        tasks.start(self.ownership.run(is_used), "ownership of the store")
+        tasks.start(self.leaders.run(is_used), "stored partitions")
+        tasks.start(self.leaders.commits.run(), "commits of manifests")
+        tasks.start(self.checkpoints.run(is_used), "checkpoints")
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        was_used, self._was_used = self._was_used, self._is_used()
+        if self._was_used and not was_used:
+            self.leaders.check_soon()
+            self.checkpoints.check_soon()
+            self.ownership.look_soon()
+        if image.remote.checkpoint != self._checkpoint:
+            self._checkpoint = image.remote.checkpoint
+            self.checkpoints.on_checkpoint()
+            self.ownership.look_soon()
+        if delta.deleted_topics or delta.changed_brokers:
+            self.producers.forget_closed()
+
+    def _on_owned(self) -> None:
+        self.leaders.check_soon()
+
+    def take_over(self, token: CheckpointToken) -> TakeOver:
+        return TakeOver(self._context, self.ownership, token)
+
+    def report(self) -> StoreReport:
+        """A store that the node does not use explains its other troubles."""
+        troubles = [*self.leaders.troubles(), *self.checkpoints.troubles.values()]
+        if self.ownership.trouble is not None:
+            troubles = [f"nothing is stored and no disk is freed: {self.ownership.trouble}"]
+        if self.reads.trouble is not None:
+            troubles.append(self.reads.trouble)
+        notices = []
+        if count := self.checkpoints.foreign_count:
+            notices.append(
+                f"the store has {count} files that were written before a take-over or a recovery, after the last "
+                "checkpoint of that time; no reader gets their records, and they are deleted only with their topic"
+            )
+        return StoreReport(
+            broker_id=self._context.config.node_id,
+            waiting_bytes=self.leaders.waiting_bytes,
+            troubles=tuple(map(_as_message, troubles)),
+            notices=tuple(notices),
+        )
+
+    async def close(self) -> None:
+        await self._tasks.close()
+        self.leaders.uploads.close()
+
+
+def _as_message(text: str) -> str:
+    """As a heartbeat can carry it: a path need not be UTF-8."""
+    return text.encode(errors="replace").decode()[:MAX_MESSAGE_CHARACTERS]

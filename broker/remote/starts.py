@@ -1,0 +1,59 @@
+"""Where a stored partition and its log begin: the leader proposes both, and deletes only what the image has passed.
+
+Followers take over the leader's start with their next fetch. Invariant (R1): a record leaves the disk only if a
+committed manifest has it, or if it is below the committed start. Functions raise OSError and KAFKA_STORAGE_ERROR.
+"""
+
+from broker.event_log import logger
+from broker.remote.led_partition import LedPartition
+from broker.replication.stored_records import earliest_offset, freed_newest_ms
+from logstore.tiered_log import newest_ms_below, retained_offset
+from metadata.remote.remote_changes import NewStart
+from metadata.remote.remote_state import UNKNOWN_NEWEST_MS
+
+
+def next_start(
+    led: LedPartition, now_ms: int, *, may_free: bool, is_retention_due: bool, is_full: bool
+) -> NewStart | None:
+    """The change that retention asks for, if any. The objects' own retention moves the start with a manifest."""
+    log, stored = led.log, led.stored
+    start_offset, local_offset, newest_ms = stored.start_offset, 0, -1
+    if not log.config.is_tiered:
+        start_offset = log.log_start_offset if stored.has_records else start_offset
+    elif is_retention_due and earliest_offset(log, stored) >= log.log_start_offset:
+        end_offset = log.high_watermark
+        retained = retained_offset(log, log.config.total_retention, now_ms, upper_offset=end_offset, is_full=is_full)
+        start_offset = retained if retained > log.log_start_offset else start_offset
+    if log.config.is_tiered and stored.has_records and may_free:
+        retention, end_offset = log.config.local_retention, stored.end_offset
+        retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
+        if max(stored.local_start_offset, stored.start_offset) < retained <= end_offset:
+            is_known = freed_newest_ms(log, stored) is not None
+            local_offset, newest_ms = retained, newest_ms_below(log, retained) if is_known else UNKNOWN_NEWEST_MS
+    if start_offset <= stored.start_offset and not local_offset:
+        return None
+    return NewStart(
+        topic_id=log.topic_id,
+        partition=log.partition,
+        leader_epoch=led.leader_epoch,
+        start_offset=start_offset,
+        local_start_offset=local_offset,
+        freed_newest_ms=newest_ms,
+    )
+
+
+def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
+    """The log's start by the image."""
+    log, stored = led.log, led.stored
+    if not log.config.is_tiered:
+        return log.log_start_offset
+    return min(max(stored.start_offset, stored.local_start_offset if may_free else 0), log.high_watermark)
+
+
+def follow_image(led: LedPartition, *, may_free: bool) -> None:
+    log, offset = led.log, deletable_offset(led, may_free=may_free)
+    if offset > log.log_start_offset:
+        size_bytes = log.size_bytes
+        log.delete_records_before(offset)
+        led.replica.announce_change()
+        logger().debug("old segments deleted", log=log.name, offset=offset, freed_bytes=size_bytes - log.size_bytes)

@@ -1,0 +1,184 @@
+"""The sweep: the only code that deletes in the store. The controller runs it after a checkpoint that it has written.
+
+It judges by the image of that checkpoint, never by a later one or by a clock. Every later image and checkpoint names
+only files that this one names, or files with a higher number, so a sweep may be slow or that of a former controller.
+Invariant (R3): a file stays if one of the last two checkpoints names it, or if it may still be committed. A file of
+another quorum stays also unless a checkpoint shows that it was dropped: a recovered quorum does not know all commits.
+"""
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from archive.checkpoints import Checkpoint, checkpoint_key, checkpoint_numbers, read_checkpoint
+from archive.manifests import entries_from
+from archive.names import TOPICS_PREFIX, FileKind, PartitionKey, parse_key
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError, Store
+from broker.remote.context import Key, RemoteContext
+from broker.steps import Pace, runs
+from metadata.image import Image
+
+RETIRED_AT_ONCE: Final = 10
+DELETED_AT_ONCE: Final = 1_000
+BARRIER_TIMEOUT_S: Final = 5.0
+
+Copies = frozenset[tuple[str, int]]
+"""A partition's manifests in some checkpoints, each with the offset from which it counts."""
+
+
+class Swept(NamedTuple):
+    deleted_count: int
+    foreign_count: int
+    """Files of another quorum that no checkpoint names."""
+    is_last: bool
+    """No topic has files to delete any more."""
+
+
+class Settled(NamedTuple):
+    """A partition with nothing to delete, until its files or its checkpoints change."""
+
+    fingerprint: int
+    foreign_count: int
+
+
+class Sweep:
+    """One sweep; raises StoreError, and as `MetadataQuorum.barrier`. `settled` is kept from one sweep to the next."""
+
+    def __init__(
+        self, context: RemoteContext, store: Store, checkpoint: Checkpoint, image: Image, settled: dict[Key, Settled]
+    ) -> None:
+        self._context = context
+        self._store = store
+        self._checkpoint = checkpoint
+        self._image = image
+        self._settled = settled
+        self._kept: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
+        self._retired: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
+        self._topic_ids: set[UUID] = set()
+        """Those that any of these checkpoints has."""
+        self._deleted_count = 0
+        self._is_complete = True
+        self._pace = Pace()
+
+    async def run(self) -> Swept:
+        earlier = [number for number in await checkpoint_numbers(self._store) if number < self._checkpoint.number]
+        retired = earlier[:-1]
+        kept = [self._checkpoint, *[await read_checkpoint(self._store, number) for number in earlier[-1:]]]
+        for checkpoint in kept:
+            await self._note(checkpoint, self._kept)
+        for number in retired[:RETIRED_AT_ONCE]:
+            with suppress(MissingFileError, DamagedFileError):
+                await self._note(await read_checkpoint(self._store, number), self._retired)
+        before = dict(self._settled)
+        self._settled.clear()
+        async for key, files in _by_partition(self._store):
+            self._settled[key] = await self._sweep_partition(key, files, before.get(key))
+        await self._store.delete([checkpoint_key(number) for number in retired[:RETIRED_AT_ONCE]])
+        has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
+        is_last = self._is_complete and not has_topics and len(retired) <= RETIRED_AT_ONCE
+        return Swept(self._deleted_count, sum(one.foreign_count for one in self._settled.values()), is_last)
+
+    async def _note(self, checkpoint: Checkpoint, copies: defaultdict[Key, set[tuple[str, int]]]) -> None:
+        for topic in checkpoint.topics:
+            self._topic_ids.add(topic.topic_id)
+            for index, copy in enumerate(topic.partitions):
+                if copy.manifest is not None:
+                    copies[topic.topic_id, index].add((copy.manifest, copy.start_offset))
+            await self._pace.pause_if_due()
+
+    async def _sweep_partition(self, key: Key, files: list[PartitionKey], before: Settled | None) -> Settled:
+        kept, retired = frozenset(self._kept.get(key, ())), frozenset(self._retired.get(key, ()))
+        is_gone = await self._is_gone(key[0])
+        number = self._image.remote.partition(*key).number
+        state = kept, retired, number, is_gone
+        if before is not None and before.fingerprint == _fingerprint(state, files):
+            return before
+        partition = PartitionFiles(self._store, *key)
+        named = await self._names(partition, kept, is_needed=True)
+        unnamed = [one for one in files if one.name not in named]
+        own_id = self._image.quorum_id
+        garbage = [one for one in unnamed if one.writer_id == own_id and (is_gone or one.number <= number)]
+        foreign = [one for one in unnamed if one.writer_id != own_id]
+        dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
+        await self._delete(partition, [*garbage, *dropped])
+        deleted = {*garbage, *dropped}
+        return Settled(_fingerprint(state, (one for one in files if one not in deleted)), len(foreign) - len(dropped))
+
+    async def _is_gone(self, topic_id: UUID) -> bool:
+        """A topic that no checkpoint has may be new. Its files were listed, so a current image has it unless it is
+        deleted; and no later checkpoint has it if none was announced.
+        """
+        if topic_id in self._image.topics:
+            return False
+        if topic_id in self._topic_ids:
+            return True
+        await self._context.quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
+        image = self._context.image
+        latest = image.remote.checkpoint
+        if image.remote.announced is not None or latest is None or latest.token != self._checkpoint.token:
+            self._is_complete = False
+            return False
+        return topic_id not in image.topics
+
+    async def _dropped(
+        self, partition: PartitionFiles, foreign: list[PartitionKey], kept: Copies, retired: Copies
+    ) -> list[PartitionKey]:
+        """The files of other quorums that a deletion of their topic, retention or a later manifest has dropped."""
+        if partition.topic_id in self._topic_ids and partition.topic_id not in self._image.topics:
+            return foreign
+        numbers: dict[UUID, int] = {}
+        for name, _ in kept | retired:
+            if (manifest := parse_key(partition.prefix + name)) is not None:
+                numbers[manifest.writer_id] = max(manifest.number, numbers.get(manifest.writer_id, 0))
+        once_named = await self._names(partition, frozenset((name, 0) for name, _ in kept | retired), is_needed=False)
+        return [one for one in foreign if one.name in once_named or one.number <= numbers.get(one.writer_id, 0)]
+
+    async def _names(self, partition: PartitionFiles, copies: Copies, *, is_needed: bool) -> set[str]:
+        """The files of these copies. Unless `is_needed`, an earlier sweep may have deleted some of them."""
+        names: set[str] = set()
+        pages = set()
+        for name, start_offset in sorted(copies):
+            names.add(name)
+            with suppress(*(() if is_needed else (MissingFileError, DamagedFileError))):
+                manifest = await partition.read_manifest(name)
+                names.update(entry.name for entry in entries_from(manifest.objects, start_offset))
+                for page in entries_from(manifest.pages, start_offset):
+                    first_offset = max(start_offset, page.base_offset)
+                    if (page.name, first_offset) not in pages:
+                        pages.add((page.name, first_offset))
+                        names.add(page.name)
+                        with suppress(*(() if is_needed else (MissingFileError, DamagedFileError))):
+                            names.update(
+                                one.name for one in entries_from(await partition.read_page(page), first_offset)
+                            )
+        return names
+
+    async def _delete(self, partition: PartitionFiles, files: list[PartitionKey]) -> None:
+        """Objects go before the files that name them, so that the next sweep can complete one that is cut short."""
+        for kind in (FileKind.OBJECT, FileKind.PAGE, FileKind.MANIFEST):
+            for keys in runs((partition.prefix + one.name for one in files if one.kind is kind), DELETED_AT_ONCE):
+                await self._store.delete(keys)
+                self._deleted_count += len(keys)
+
+
+def _fingerprint(state: object, files: Iterable[PartitionKey]) -> int:
+    return hash((state, frozenset(one.name for one in files)))
+
+
+async def _by_partition(store: Store) -> AsyncIterator[tuple[Key, list[PartitionKey]]]:
+    """The store's files, those of one partition at a time."""
+    files: list[PartitionKey] = []
+    pace = Pace()
+    async for key in store.list(TOPICS_PREFIX):
+        if (found := parse_key(key)) is None:
+            continue
+        if files and (found.topic_id, found.partition) != (files[0].topic_id, files[0].partition):
+            yield (files[0].topic_id, files[0].partition), files
+            files = []
+        files.append(found)
+        await pace.pause_if_due()
+    if files:
+        yield (files[0].topic_id, files[0].partition), files

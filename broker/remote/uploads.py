@@ -1,0 +1,248 @@
+"""Writes a partition's next manifest: with new objects from its log, and without those that retention lets go.
+
+Nothing here counts before the quorum commits the manifest, so an attempt may end at any point; the sweep deletes what
+it leaves. Invariant (R2): objects have only records below the last stable offset, and follow each other without a gap.
+"""
+
+import asyncio
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from archive import objects
+from archive.manifests import Entry, Manifest
+from archive.names import FileKind, Writer, parse_key
+from archive.objects import BLOCK_BYTES, StoredObject, build_object
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError
+from broker.remote.context import RemoteContext
+from broker.remote.index_files import IndexFiles
+from broker.remote.led_partition import LedPartition
+from broker.remote.tasks import Budget
+from broker.replication.stored_records import continues
+from logstore.log_config import KEEP_ALL, LogConfig
+from logstore.partition_log import PartitionLog
+from logstore.tiered_log import bytes_from, position_of
+from metadata.remote.remote_changes import NewManifest
+from metadata.remote.remote_state import StoredPartition
+
+MEMORY_BYTES: Final = 32 << 20
+"""For the objects under way; building one needs its size once more."""
+OBJECTS_A_MANIFEST: Final = 16
+LATER_MANIFESTS_TRIED: Final = 10
+
+
+def storable_end(log: PartitionLog) -> int:
+    """Later records may still be truncated, or belong to a transaction whose outcome is open (R2)."""
+    return log.readable_end_offset(committed_only=True)
+
+
+def has_gap(led: LedPartition, stored: StoredPartition) -> bool:
+    """Whether the log begins after the store's end, as when the metadata is older than both."""
+    return led.log.config.is_tiered and stored.next_offset < led.log.log_start_offset
+
+
+def is_manifest_due(led: LedPartition, now_ms: int) -> bool:
+    """Whether `Uploads.next_manifest` has work; raises OSError and KAFKA_STORAGE_ERROR."""
+    log, stored = led.log, led.stored
+    if has_gap(led, stored) or _is_object_due(led, max(stored.next_offset, log.log_start_offset)):
+        return True
+    if stored.manifest is None:
+        return False
+    if led.is_retention_due and led.oldest is not None and led.oldest[0] == stored.manifest:
+        oldest = led.oldest[1]
+        is_needed = oldest.end_offset > stored.start_offset and not _has_expired(led, oldest, stored.size_bytes, now_ms)
+        led.is_retention_due = not is_needed
+    is_checked = led.is_retention_due or led.wanted_offset > 0
+    return led.is_retention_due or not stored.has_records or (is_checked and needs_fresh_copy(led, stored))
+
+
+def _is_object_due(led: LedPartition, offset: int) -> bool:
+    """An object is written when it is full, or when a closed segment or a checkpoint waits for its records."""
+    log, active = led.log, led.log.segments.active
+    if active is None or log.config.remote_log_copy_disable or offset >= (end_offset := storable_end(log)):
+        return False
+    if offset < max(active.base_offset, led.wanted_offset):
+        return True
+    size_bytes = led.bytes_from(offset)
+    if size_bytes < objects.OBJECT_BYTES:
+        return False
+    return size_bytes - bytes_from(log, end_offset, position_of(log, end_offset)) >= objects.OBJECT_BYTES
+
+
+def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
+    """Whether a log that is whole on disk is copied from its start: its copy is of another history, may lack a
+    tombstone that the cleaner has removed, or is twice its size.
+    """
+    log = led.log
+    is_whole = not log.config.is_tiered or log.log_start_offset <= stored.start_offset
+    if not stored.has_records or stored.is_freed or not is_whole or log.config.remote_log_copy_disable:
+        return False
+    if log.damaged_from is not None or not led.replica.knows_high_watermark:
+        return False
+    if not continues(log, stored.end_offset, stored.last_leader_epoch):
+        return True
+    is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
+    return log.config.compacts and (is_passed or stored.size_bytes > 2 * log.size_bytes)
+
+
+def _has_expired(led: LedPartition, entry: Entry, stored_bytes: int, now_ms: int) -> bool:
+    """Whether retention lets the first object go; the partition has `stored_bytes` in the store."""
+    config = led.log.config
+    age_ms, size_bytes = config.total_retention if config.is_tiered else KEEP_ALL
+    if age_ms >= 0 and now_ms - _newest_ms(entry, config, now_ms) > age_ms:
+        return True
+    return 0 <= size_bytes <= stored_bytes - entry.size_bytes + led.bytes_from(led.stored.next_offset)
+
+
+def _newest_ms(entry: Entry, config: LogConfig, now_ms: int) -> int:
+    """As for a segment (S20): the time of the upload replaces a timestamp that is missing or far ahead."""
+    is_credible = 0 <= entry.newest_ms <= max(now_ms, entry.stored_ms) + config.message_timestamp_after_max_ms
+    return entry.newest_ms if is_credible else entry.stored_ms
+
+
+class Uploads:
+    def __init__(self, context: RemoteContext, index: IndexFiles) -> None:
+        self.uploaded_bytes = 0
+        self._context = context
+        self._index = index
+        self._memory = Budget(MEMORY_BYTES)
+        self._thread = context.machine.threads(1, "store-objects")
+
+    def close(self) -> None:
+        self._thread.shutdown(cancel_futures=True)
+
+    async def next_manifest(self, led: LedPartition) -> NewManifest | None:
+        """Write the files, and return the change that makes them count; None if nothing has changed.
+
+        Raises StoreError, RefusedError and OSError.
+        """
+        log, stored, files = led.log, led.stored, self._index.files(led.log.key)
+        quorum_id = self._context.image.quorum_id
+        assert quorum_id is not None, "a topic is stored before metadata version 4"
+        writer = Writer(quorum_id, lambda bits: self._context.machine.new_id().int % (1 << bits))
+        is_fresh = needs_fresh_copy(led, stored)
+        clean_end = log.compaction.clean_end_offset
+        draft = before = await self._first_draft(led, files, stored, is_fresh=is_fresh)
+        if not is_fresh:
+            start_offset = stored.start_offset if log.config.is_tiered else log.log_start_offset
+            draft = await self._retain(led, files, await files.trim(draft, start_offset))
+        if draft.end_offset >= log.log_start_offset:
+            draft = await self._add_objects(led, files, draft, writer, is_fresh=is_fresh)
+        has_objects = bool(draft.pages or draft.objects)
+        is_same = (draft.number, draft.end_offset) == (stored.number + 1, stored.end_offset)
+        if is_same and draft == before and not is_fresh and has_objects == (stored.manifest is not None):
+            await self._note_oldest(led, stored.manifest, draft)
+            return None
+        name = await files.put_manifest(draft, writer) if has_objects else None
+        if name is not None:
+            self._index.add(name, draft)
+        await self._note_oldest(led, name, draft)
+        if is_fresh:
+            led.copied_clean_end = clean_end
+        return NewManifest(
+            topic_id=log.topic_id,
+            partition=log.partition,
+            leader_epoch=led.leader_epoch,
+            expected_number=stored.number,
+            number=draft.number,
+            manifest=name,
+            start_offset=draft.start_offset,
+            end_offset=draft.end_offset,
+            last_leader_epoch=draft.last_leader_epoch,
+            size_bytes=draft.size_bytes,
+            is_fresh_copy=is_fresh,
+        )
+
+    async def _first_draft(
+        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, *, is_fresh: bool
+    ) -> Manifest:
+        if not is_fresh and has_gap(led, stored) and (later := await self._later_manifest(led, files, stored)):
+            return files.next_manifest(later)
+        if stored.manifest is not None and stored.has_records and not is_fresh:
+            return replace(await self._index.manifest(led.log.key, stored.manifest), number=stored.number + 1)
+        offset = max(led.log.log_start_offset, 0 if is_fresh else stored.next_offset)
+        return files.empty_manifest(number=stored.number + 1, offset=offset)
+
+    async def _later_manifest(
+        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition
+    ) -> Manifest | None:
+        """A manifest that reaches the log. Metadata that was put back from a backup has forgotten its commit."""
+        keys = [found async for key in files.store.list(files.prefix) if (found := parse_key(key)) is not None]
+        names = [one.name for one in keys if one.number > stored.number and one.name.endswith(FileKind.MANIFEST)]
+        for name in sorted(names, reverse=True)[:LATER_MANIFESTS_TRIED]:
+            with suppress(MissingFileError, DamagedFileError):
+                later, log = await files.read_manifest(name), led.log
+                if later.end_offset >= log.log_start_offset and continues(
+                    log, later.end_offset, later.last_leader_epoch
+                ):
+                    return later
+        return None
+
+    async def _retain(self, led: LedPartition, files: PartitionFiles, draft: Manifest) -> Manifest:
+        """The draft without the objects that have expired, if a check is due."""
+        if not led.is_retention_due:
+            return draft
+        led.is_retention_due = False
+        start_offset, size_bytes, now_ms = draft.start_offset, draft.size_bytes, self._context.machine.clock.wall_ms()
+        async with aclosing(self._index.objects(led.log.key, draft, start_offset)) as entries:
+            async for entry in entries:
+                if not _has_expired(led, entry, size_bytes, now_ms):
+                    break
+                start_offset, size_bytes = entry.end_offset, size_bytes - entry.size_bytes
+        return await files.trim(draft, start_offset)
+
+    async def _note_oldest(self, led: LedPartition, name: str | None, manifest: Manifest) -> None:
+        if name is not None:
+            led.oldest = name, await self._index.object_at(led.log.key, manifest, manifest.start_offset)
+
+    async def _add_objects(
+        self, led: LedPartition, files: PartitionFiles, draft: Manifest, writer: Writer, *, is_fresh: bool
+    ) -> Manifest:
+        """A fresh copy is committed only when it is complete, since it replaces the one before."""
+        fresh_end, count = storable_end(led.log) if is_fresh else 0, 0
+        while draft.end_offset < fresh_end or (count < OBJECTS_A_MANIFEST and _is_object_due(led, draft.end_offset)):
+            size_bytes = min(max(led.bytes_from(draft.end_offset), BLOCK_BYTES), objects.OBJECT_BYTES)
+            await self._memory.take(size_bytes)
+            try:
+                built = await self._build(led, draft.end_offset, size_bytes)
+                if built is None:
+                    break
+                draft = await files.append(draft, built, writer, now_ms=self._context.machine.clock.wall_ms())
+                self.uploaded_bytes += built.head.size_bytes
+                del built
+            finally:
+                self._memory.give_back(size_bytes)
+            led.check_current()
+            count += 1
+        return draft
+
+    async def _build(self, led: LedPartition, base_offset: int, max_bytes: int) -> StoredObject | None:
+        """The next object; None if no whole batch is stable."""
+        led.check_current()
+        log, offset, end_offset = led.log, base_offset, storable_end(led.log)
+        parts: list[bytes | memoryview] = []
+        while offset < end_offset and max_bytes > 0:
+            found = log.read(offset, max_bytes=min(BLOCK_BYTES, max_bytes), upper_offset=end_offset)
+            if found.next_offset <= offset:
+                break
+            parts.append(found.data)
+            offset, max_bytes = found.next_offset, max_bytes - len(found.data)
+            await asyncio.sleep(0)
+            led.check_current()
+        if offset == base_offset:
+            return None
+        if base_offset < log.log_start_offset:
+            return None  # a trim may have deleted the index of their aborts
+        build = partial(
+            build_object,
+            parts,
+            topic_id=log.topic_id,
+            partition=log.partition,
+            base_offset=base_offset,
+            end_offset=offset,
+            aborts=log.aborted_ranges(base_offset, offset),
+        )
+        return await asyncio.get_running_loop().run_in_executor(self._thread, build)

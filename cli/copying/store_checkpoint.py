@@ -1,0 +1,43 @@
+"""`kraft backup` without a URL: the cluster writes a checkpoint to its own store."""
+
+from typing import Any, Final
+
+from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.copying.checkpoint_texts import names_text, time_text
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import current
+from cli.terminal.rendering import count, print_document, size
+
+CHECKPOINT_S: Final = 120.0
+
+
+def write_checkpoint(client: HttpClient) -> dict[str, Any]:
+    try:
+        answer = client.request(
+            "POST", f"{CLUSTER}/remote-storage/checkpoints", repeatable=True, retry=False, wait_s=CHECKPOINT_S
+        )
+    except RequestFailure as failure:
+        if failure.status == 404:
+            raise Failure(f"{client.server} has no store: upgrade all nodes, then kraft cluster upgrade") from None
+        raise
+    written: dict[str, Any] = answer.document()
+    return written
+
+
+def back_up_to_store(client: HttpClient) -> None:
+    written, invocation = write_checkpoint(client), current()
+    text = (
+        f"Wrote checkpoint {written['number']} to the cluster's store: {count(len(written['stored_topics']), 'topic')} "
+        f"with {size(written['size_bytes'])}, and {count(written['groups_count'], 'group')}."
+    )
+    facts = {key: value for key, value in written.items() if key not in {"kind", "number", "created_ms"}}
+    print_document(
+        invocation, {"checkpoint": written["number"], "time": time_text(written["created_ms"])} | facts, [text]
+    )
+    if others := written["other_topics"]:
+        invocation.notice(f"It has no records of these topics, which lack remote.storage.enable: {names_text(others)}.")
+    lacking = ["the latest offsets of the groups"] if written["has_stale_groups"] else []
+    if stale := written["stale_partitions"]:
+        lacking.append(f"the latest records of {names_text(stale)}")
+    if lacking:
+        raise Failure(f"the checkpoint lacks {' and '.join(lacking)}: see `kraft status`, then run this again")

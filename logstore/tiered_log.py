@@ -1,0 +1,97 @@
+"""What a broker needs of a log whose older records are in a store: how far it may be freed, and its producers.
+
+A tiered log applies no retention by itself. Its leader computes an offset here, has the quorum commit it, and then
+deletes the records before it (R1). A replica that starts there gets the producers' state from the leader (S13).
+All functions raise OSError and KAFKA_STORAGE_ERROR.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logstore.files.disk import storage_refusal
+from logstore.log.damage import note_damage
+from logstore.log.retention import segments_beyond
+from logstore.producers.producer_state import ANYTHING_FORGOTTEN, ProducerState, SnapshotError
+from logstore.producers.replay import BrokenHeadersError
+from logstore.segments.batch_walk import BrokenBatchError
+from logstore.shortening import find_expired_cut
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    from logstore.log_config import Retention
+    from logstore.partition_log import PartitionLog
+
+
+def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int, is_full: bool) -> int:
+    """The first offset that `retention` keeps, at most `upper_offset`. It is within a segment only on a full disk."""
+    log.disk.note_clock(now_ms)
+    upper_offset = min(upper_offset, log.high_watermark)
+    offset = log.log_start_offset
+    if count := segments_beyond(log, retention, now_ms, upper_offset=upper_offset):
+        return max(offset, log.segments[count - 1].next_offset)
+    cut = find_expired_cut(log, retention, now_ms, upper_offset=upper_offset) if is_full else None
+    return offset if cut is None else max(offset, cut.offset)
+
+
+def newest_ms_below(log: PartitionLog, offset: int) -> int:
+    """The greatest timestamp of the segments that begin below `offset`; -1 if there is none."""
+    return max((one.max_timestamp_ms for one in log.segments if one.base_offset < offset), default=-1)
+
+
+def position_of(log: PartitionLog, offset: int) -> int:
+    """The bytes before `offset` in its segment."""
+    segment = next(log.segments.from_offset(offset), None)
+    if segment is None or offset <= segment.base_offset:
+        return 0
+    try:
+        head = segment.locate(offset) if offset < segment.next_offset else None
+    except BrokenBatchError as broken:
+        note_damage(log, segment, broken)
+        return 0
+    return segment.size_bytes if head is None else head.position
+
+
+def bytes_from(log: PartitionLog, offset: int, position: int) -> int:
+    """The bytes from `offset` to the log's end; `position` is its `position_of`, which may be kept."""
+    return max(0, sum(segment.size_bytes for segment in log.segments.from_offset(offset)) - position)
+
+
+def lacks_producers(log: PartitionLog) -> bool:
+    """Whether the log is empty and does not know which producers wrote before its start."""
+    if not 0 < log.log_start_offset == log.log_end_offset:
+        return False
+    state = log.known_producers()
+    return state.forgotten_up_to == ANYTHING_FORGOTTEN and not state.entries
+
+
+def producers_before(log: PartitionLog, offset: int) -> Generator[None, None, bytes]:
+    """Compute the snapshot of the producers below `offset`; the caller may pause at each step."""
+    unchanged = log.generation, log.log_start_offset
+    first = log.segments[0]
+    try:
+        for state in log.producers.replay_in_steps(log.segments, offset):
+            last = state
+            yield
+            if log.is_closed or unchanged != (log.generation, log.log_start_offset) or first is not log.segments[0]:
+                raise storage_refusal(f"the start of {log.name} has moved")
+    except BrokenHeadersError as found:
+        note_damage(log, found.segment, found.broken)
+        raise
+    except BrokenBatchError as broken:
+        note_damage(log, first, broken)
+        raise storage_refusal(f"{log.name} is damaged: {broken}") from None
+    return last.render()
+
+
+def adopt_producers(log: PartitionLog, snapshot: bytes) -> None:
+    """Give an empty log the snapshot of the producers below its start, durably."""
+    assert log.log_start_offset == log.log_end_offset, log
+    try:
+        state = ProducerState.parse(snapshot, now_ms=log.disk.uptime_ms)
+    except SnapshotError as error:
+        raise storage_refusal(f"the leader's producers of {log.name} can't be read: {error}") from None
+    if state.entries or state.forgotten_up_to != ANYTHING_FORGOTTEN:
+        log.producers.adopt(state, log.log_start_offset)
+        log.disk.write_checkpoints(must_succeed=True)

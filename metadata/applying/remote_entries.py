@@ -1,0 +1,155 @@
+"""Entries about the cluster's store: manifests, starts, checkpoints and a take-over.
+
+Invariants: a partition's manifest number never falls (R3); its local start is never beyond what the store has or
+retention has deleted (R1).
+"""
+
+from collections.abc import Mapping
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from metadata.answers import Done
+from metadata.applying.apply_result import ApplyResult
+from metadata.commands import ChangeRemote
+from metadata.delta import NOTHING, Delta
+from metadata.image import Image, Topic
+from metadata.remote.remote_changes import (
+    AdoptPartitions,
+    AnnounceCheckpoint,
+    ConfirmCheckpoint,
+    EndSweeps,
+    NewManifest,
+    NewStart,
+    SeeStore,
+    StorePartitions,
+)
+from metadata.remote.remote_state import NOTHING_STORED, RemoteState, StoredPartition
+from metadata.remote.topic_rules import compaction_refusal, is_compacted, is_stored
+
+
+def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResult:
+    remote = image.remote
+    match change := command.change:
+        case AdoptPartitions():
+            return _adopt(image, index, change)
+        case StorePartitions():
+            remote = _with_changes(image, change)
+        case SeeStore(broker_id=broker_id, sees=sees):
+            seeing = {*remote.seeing_brokers} - {broker_id} | ({broker_id} if sees else set())
+            remote = replace(remote, seeing_brokers=tuple(sorted(seeing)))
+        case AnnounceCheckpoint(expected=expected, announced=announced) if expected == remote.checkpoint:
+            if remote.announced is None or remote.announced.number != announced.number:
+                remote = replace(remote, announced=announced)
+        case ConfirmCheckpoint() if change.checkpoint == remote.announced:
+            remote = _with_checkpoint(image, change)
+        case EndSweeps() if change.checkpoint == remote.checkpoint:
+            remote = replace(remote, is_swept=True)
+    if remote is image.remote:
+        return ApplyResult(image, NOTHING, Done(index=index))
+    return ApplyResult(replace(image, remote=remote), Delta(remote_changed=True), Done(index=index))
+
+
+def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
+    changed: dict[UUID, dict[int, StoredPartition]] = {}
+    for change in command.changes:
+        topic, state = image.topics.get(change.topic_id), image.partition(change.topic_id, change.partition)
+        if topic is None or state is None or state.leader_epoch != change.leader_epoch or not is_stored(topic.configs):
+            continue
+        if topic.topic_id not in changed:
+            changed[topic.topic_id] = dict(image.remote.topics.get(topic.topic_id, {}))
+        partitions = changed[topic.topic_id]
+        stored = partitions.get(change.partition, NOTHING_STORED)
+        if isinstance(change, NewManifest):
+            partitions[change.partition] = _with_manifest(stored, change)
+        else:
+            may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.seeing_brokers}
+            partitions[change.partition] = _with_start(stored, change, may_free=may_free)
+    return replace(image.remote, topics={**image.remote.topics, **changed}) if changed else image.remote
+
+
+def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartition:
+    if not change.expected_number == stored.number < change.number or (change.is_fresh_copy and stored.is_freed):
+        return stored
+    if change.is_fresh_copy:
+        stored = NOTHING_STORED
+    return replace(
+        stored,
+        number=change.number,
+        manifest=change.manifest,
+        start_offset=max(stored.start_offset, change.start_offset),
+        end_offset=change.end_offset,
+        last_leader_epoch=change.last_leader_epoch,
+        size_bytes=change.size_bytes,
+    )
+
+
+def _with_start(stored: StoredPartition, change: NewStart, *, may_free: bool) -> StoredPartition:
+    stored = replace(stored, start_offset=max(stored.start_offset, change.start_offset))
+    if not (may_free and stored.local_start_offset < change.local_start_offset <= stored.end_offset):
+        return stored
+    newest_ms = max(stored.freed_newest_ms if stored.is_freed else -1, change.freed_newest_ms)
+    return replace(stored, local_start_offset=change.local_start_offset, freed_newest_ms=newest_ms)
+
+
+def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
+    remote = replace(
+        image.remote, checkpoint=change.checkpoint, checkpoint_ms=change.created_ms, announced=None, is_swept=False
+    )
+    if not change.is_new_store:
+        return remote
+    topics = {topic_id: stored for topic_id, stored in remote.topics.items() if topic_id in image.topics}
+    return replace(remote, topics=topics, seeing_brokers=())
+
+
+def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
+    known = image.remote.topics.get(change.topic_id, {})
+    newer = {
+        partition: replace(adopted, number=max(adopted.number, own.number))
+        for partition, adopted in change.partitions.items()
+        if (own := known.get(partition, NOTHING_STORED)) is NOTHING_STORED
+        or (adopted.next_offset, adopted.number) > (own.next_offset, own.number)
+    }
+    after = replace(
+        image,
+        remote=replace(image.remote, topics={**image.remote.topics, change.topic_id: {**known, **newer}}),
+        next_producer_id=max(image.next_producer_id, change.next_producer_id),
+    )
+    topic = image.topics.get(change.topic_id)
+    if topic is None:
+        return ApplyResult(after, Delta(remote_changed=True), Done(index=index))
+    partitions = tuple(
+        replace(
+            state,
+            leader_epoch=max(state.leader_epoch + 1, newer[partition].first_leader_epoch),
+            partition_epoch=state.partition_epoch + 1,
+        )
+        if partition in newer
+        else state
+        for partition, state in enumerate(topic.partitions)
+    )
+    after = replace(after, topics={**image.topics, topic.topic_id: replace(topic, partitions=partitions)})
+    changed = frozenset(partition for partition in newer if partition < len(partitions))
+    delta = Delta(remote_changed=True, changed_partitions={topic.topic_id: changed} if changed else {})
+    return ApplyResult(after, delta, Done(index=index))
+
+
+def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, str]) -> RemoteState:
+    """The state after a topic gets these settings; raises INVALID_CONFIG if it may not become compacted.
+
+    A topic that is no longer stored keeps only its numbers, raised, so that no upload that is under way is committed
+    if it is stored again.
+    """
+    if is_stored(topic.configs) and not is_stored(configs):
+        indexes = range(len(topic.partitions))
+        emptied = {at: StoredPartition(number=remote.partition(topic.topic_id, at).number + 1) for at in indexes}
+        return replace(remote, topics={**remote.topics, topic.topic_id: emptied})
+    if is_compacted(configs) and remote.is_freed(topic.topic_id):
+        raise compaction_refusal(topic.name)
+    return remote
+
+
+def without_topic(remote: RemoteState, topic_id: UUID) -> RemoteState:
+    if topic_id not in remote.topics:
+        return remote
+    return replace(remote, topics={other: stored for other, stored in remote.topics.items() if other != topic_id})

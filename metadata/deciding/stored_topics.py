@@ -1,0 +1,41 @@
+"""Decide whether a new topic is stored, and refuse settings that the store does not allow (INVALID_CONFIG)."""
+
+from collections.abc import Mapping
+
+from metadata.deciding.decision_context import DecisionContext
+from metadata.image import OPERATIONS_METADATA_VERSION, Topic
+from metadata.remote.topic_rules import STORAGE_ENABLE, check_settings, compaction_refusal, is_compacted, is_stored
+from metadata.topic_names import INTERNAL_TOPICS
+from metadata.versions import check_setting
+from wire.errors import ErrorCode, RefusedError
+
+
+def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionContext) -> Mapping[str, str]:
+    """The settings of a new topic, with the default for `remote.storage.enable` if that is true."""
+    may_store = name not in INTERNAL_TOPICS and context.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+    if may_store and context.policy.stores_new_topics and STORAGE_ENABLE not in configs:
+        configs = {**configs, STORAGE_ENABLE: "true"}
+    _check(name, {}, configs, context)
+    return configs
+
+
+def check_new_configs(topic: Topic, configs: Mapping[str, str], context: DecisionContext) -> None:
+    _check(topic.name, topic.configs, configs, context)
+    defaults = context.topic_defaults
+    becomes_compacted = is_compacted(configs, defaults) and not is_compacted(topic.configs, defaults)
+    if becomes_compacted and is_stored(configs) and context.image.remote.is_freed(topic.topic_id):
+        raise compaction_refusal(topic.name)
+
+
+def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], context: DecisionContext) -> None:
+    if is_stored(after) and not is_stored(before):
+        if name in INTERNAL_TOPICS:
+            raise _refusal(f"{name} is internal, and checkpoints have what a restore needs of it")
+        if not context.policy.has_store:
+            raise _refusal("the cluster has no store: set remote.storage.url on all nodes")
+        check_setting(context.image, STORAGE_ENABLE, OPERATIONS_METADATA_VERSION)
+    check_settings(before, after, context.topic_defaults)
+
+
+def _refusal(reason: str) -> RefusedError:
+    return RefusedError(ErrorCode.INVALID_CONFIG, f"config {STORAGE_ENABLE!r} can't be 'true': {reason}")

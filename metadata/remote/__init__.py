@@ -1,0 +1,1 @@
+"""What the quorum knows of the cluster's store: which objects count, who owns the store, and the rules of topics."""
