@@ -71,6 +71,7 @@ class SimulatedCluster:
         """The topic's setting; by default a clock that jumps by a month deletes nothing."""
         self.haste = 1.0
         """How fast producers send; slower while a condition is overdue."""
+        self.store: object = None
         self.bug: BaseException | None = None
 
     @property

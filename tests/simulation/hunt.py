@@ -7,9 +7,10 @@ from tests.simulation import mutants
 from tests.simulation.backups import mutants as backup_mutants
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import Finding, run
+from tests.simulation.tiering import mutants as tiering_mutants
 from tests.simulation.transactions import mutants as transaction_mutants
 
-MUTANTS = [*mutants.MUTANTS, *backup_mutants.MUTANTS, *transaction_mutants.MUTANTS]
+MUTANTS = [*mutants.MUTANTS, *backup_mutants.MUTANTS, *tiering_mutants.MUTANTS, *transaction_mutants.MUTANTS]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,9 @@ from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
+from tests.simulation.tiering.cluster import TieredCluster
+from tests.simulation.tiering.course import TieredCourse, TieredTransactionsCourse
+from tests.simulation.tiering.faults import TieredNemesis, TieredTransactionNemesis
 from tests.simulation.transactions.course import MixedFaultsCourse
 from tests.simulation.transactions.faults import TransactionNemesis
 from tests.simulation.transactions.one_failure import OneFailure, OneFailureCourse
@@ -21,6 +24,8 @@ TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
 BACKUPS: Final = "backups"
+TIERING: Final = "tiering"
+TIERED_TRANSACTIONS: Final = "tiered-transactions"
 
 
 class Kind(NamedTuple):
@@ -38,5 +43,7 @@ KINDS: Final = {
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),
     OPERATOR: Kind(OperatorCourse, Mistakes, ((3, 3), (4, 3), (3, 3), (3, 1), (3, 3), (2, 1), (1, 1)), OperatedCluster),
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
+    TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
+    TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

@@ -206,7 +206,7 @@ class SimulatedMachine:
         """The ids that processes drew while they ran on this log directory, their incarnation ids among them."""
         self.directory_id = self._new_id()
 
-    def ports(self, quorum_for: Any) -> Machine:
+    def ports(self, quorum_for: Any, store: Any = None) -> Machine:
         threads = Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s))
         return Machine(
             clock=self.clock,
@@ -216,6 +216,7 @@ class SimulatedMachine:
             job_threads=lambda _count, _name: threads,
             new_id=self._new_id,
             quorum_for=quorum_for,
+            open_store=lambda _url: store,
         )
 
     def _identify(self, path: Path, *, cluster_id: str, node_id: int) -> uuid.UUID:

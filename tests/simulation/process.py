@@ -84,7 +84,7 @@ class SimulatedProcess:
 
     async def _run(self) -> None:
         cluster, node_id = self._cluster, self.machine.address
-        ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]))
+        ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]), cluster.store)
         identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
         self.node = node = Node(config_of(node_id, cluster.voters, cluster.settings), identity, None, ports)
         settings = KafkaSettings(in_flight_bytes_max=IN_FLIGHT_BYTES_MAX)

@@ -17,7 +17,16 @@ import pytest
 
 from tests.simulation.campaign import command, median_run, shrink
 from tests.simulation.hunt import MUTANTS, hunt
-from tests.simulation.kinds import BACKUPS, CLOCKS, ONE_FAILURE, OPERATOR, REPLICATION, TRANSACTIONS
+from tests.simulation.kinds import (
+    BACKUPS,
+    CLOCKS,
+    ONE_FAILURE,
+    OPERATOR,
+    REPLICATION,
+    TIERED_TRANSACTIONS,
+    TIERING,
+    TRANSACTIONS,
+)
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
@@ -42,6 +51,7 @@ QUICKLY_FOUND = (
     "a_successor_does_not_fence", "pending_offsets_visible",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
+    "delete_before_commit", "objects_without_aborts", "upload_to_the_high_watermark",
     "aborts_outlast_their_markers", "later_aborts_are_not_copied",
     "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",
     "a_zombie_recovers", "answer_before_decision", "answers_are_applied_late", "any_end_is_a_repeat",
@@ -153,6 +163,18 @@ def test_r5_a_restore_has_exactly_the_committed_records_whatever_fails(seeds: ra
     counts = sum((checked(seed, BACKUPS).transactions for seed in seeds), Counter[str]())
     assert counts["restored records"] >= 20 * len(seeds)
     assert counts["commands cut short"] >= len(seeds)
+
+
+def test_transactions_are_read_from_a_store_that_fails() -> None:
+    assert checked(0, TIERED_TRANSACTIONS).transactions["committed"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("kind", [TIERING, TIERED_TRANSACTIONS])
+@pytest.mark.parametrize("seeds", [pytest.param(range(1, 6), marks=pytest.mark.ci), range(6, 50)], ids=str)
+def test_no_record_is_lost_between_the_disks_and_a_store_that_fails(kind: str, seeds: range) -> None:
+    assert sum(checked(seed, kind).faults.total() for seed in seeds) >= 4 * len(seeds)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)

@@ -1,0 +1,223 @@
+"""The checkers of R1 to R4, and of S13 for new replicas. They read the store's files and the committed metadata."""
+
+import contextlib
+from collections.abc import Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, TypeVar
+from unittest.mock import patch
+
+from archive.checkpoints import CHECKPOINTS_PREFIX, Checkpoint, decode_checkpoint
+from archive.manifests import entries_from
+from archive.names import parse_key
+from archive.partition_files import PartitionFiles
+from archive.store import StoreError
+from broker.remote.uploads import Uploads
+from broker.replication.replica import Replica
+from logstore.log_answers import OffsetOutOfRangeError
+from logstore.partition_log import PartitionLog
+from metadata.image import Image
+from metadata.remote.remote_state import StoredPartition
+from metadata.remote.topic_rules import is_stored
+from tests.broker.replication.model_checkers import ViolationError
+from tests.simulation.shadow import values_of
+from tests.simulation.tiering.store import StoredFiles
+from tests.simulation.virtual_loop import current_process
+from tests.simulation.watch import Key
+from wire.record_batch import iterate_batches
+
+if TYPE_CHECKING:
+    from tests.simulation.cluster import SimulatedCluster
+
+Result = TypeVar("Result")
+
+
+def _at_once(work: Coroutine[Any, Any, Result]) -> Result:
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    raise AssertionError("the files of the store are read without waiting")
+
+
+class StoreCheckers:
+    def __init__(self, cluster: "SimulatedCluster", content: StoredFiles, *, has_retention: bool) -> None:
+        self.new_replicas = 0
+        """Those that began above the partition's start."""
+        self._cluster = cluster
+        self._watch = cluster.watch
+        self._content = content
+        self._has_retention = has_retention
+        self._image = cluster.watch.image
+        self._compared: set[str] = set()
+        self._names: dict[tuple[str, int], frozenset[str]] = {}
+        self._checkpoints: dict[bytes, Checkpoint] = {}
+
+    def _files(self, key: Key) -> PartitionFiles:
+        return PartitionFiles(self._content, *key)  # type: ignore[arg-type] # it is only read
+
+    # ---- commits
+
+    def on_commit(self, image: Image) -> None:
+        before, self._image = self._image, image
+        for topic in image.topics.values():
+            for key in ((topic.topic_id, at) for at in range(len(topic.partitions)) if is_stored(topic.configs)):
+                stored, checkers = image.remote.partition(*key), self._watch.of(key)
+                checkers.stored_to = stored.end_offset
+                if self._has_retention:
+                    checkers.deleted_to = max(checkers.deleted_to, stored.start_offset)
+                if stored != before.remote.partition(*key):
+                    self._watch.check(self._has_committed_records, key, stored)
+
+    def _has_committed_records(self, key: Key, stored: StoredPartition) -> None:
+        """R2: the objects have the committed records without a gap; R3: all of them are there."""
+        checkers, files = self._watch.of(key), self._files(key)
+        if stored.start_offset > checkers.deleted_to:
+            raise ViolationError("R1", f"{key} starts at {stored.start_offset}, trimmed to {checkers.deleted_to}")
+        if stored.manifest is None or not stored.has_records:
+            return
+        if lacking := self._named(key, stored.manifest, stored.start_offset) - self._content.files.keys():
+            raise ViolationError("R3", f"the manifest of {key} that is committed now lacks {sorted(lacking)}")
+        offset = stored.start_offset
+        for entry in self._objects(key, stored.manifest, offset):
+            if entry.name not in self._compared:
+                self._compared.add(entry.name)
+                for batch in iterate_batches(_at_once(files.read_object(entry)).batches):
+                    committed = [value for _, value in checkers.committed[batch.base_offset : batch.next_offset]]
+                    if batch.base_offset > offset or list(values_of(batch)) != committed:
+                        raise ViolationError("R2", f"{entry.name} lacks the committed records from {offset} on")
+                    offset = batch.next_offset
+            offset = entry.end_offset
+        if offset != stored.end_offset:
+            raise ViolationError("R2", f"the objects of {key} end at {offset}, not at {stored.end_offset}")
+
+    def _objects(self, key: Key, name: str, start_offset: int) -> list[Any]:
+        async def objects() -> list[Any]:
+            return [one async for one in files.objects_from(await files.read_manifest(name), start_offset)]
+
+        files = self._files(key)
+        return _at_once(objects())
+
+    def _named(self, key: Key, name: str, start_offset: int) -> frozenset[str]:
+        if (name, start_offset) not in self._names:
+            files = self._files(key)
+            try:
+                pages = entries_from(_at_once(files.read_manifest(name)).pages, start_offset)
+                entries = [*pages, *self._objects(key, name, start_offset)]
+            except StoreError as error:
+                raise ViolationError("R3", str(error)) from None
+            self._names[name, start_offset] = frozenset(
+                files.prefix + one for one in (name, *(e.name for e in entries))
+            )
+        return self._names[name, start_offset]
+
+    # ---- the sweep
+
+    def _last_checkpoints(self) -> list[str]:
+        return sorted(key for key in self._content.files if key.startswith(CHECKPOINTS_PREFIX))[-2:]
+
+    def _needed(self, key: Key) -> set[str]:
+        """What the image and the last two checkpoints name of a partition."""
+        stored = self._image.remote.partition(*key)
+        copies = [(stored.manifest, stored.start_offset)] if stored.has_records else []
+        for data in (self._content.files[name] for name in self._last_checkpoints()):
+            if data not in self._checkpoints:
+                self._checkpoints[data] = decode_checkpoint(data, place="a checkpoint")
+            copies += [
+                (topic.partitions[key[1]].manifest, topic.partitions[key[1]].start_offset)
+                for topic in self._checkpoints[data].topics
+                if topic.topic_id == key[0]
+            ]
+        return {
+            name for manifest, start in copies if manifest is not None for name in self._named(key, manifest, start)
+        }
+
+    def may_be_deleted(self, name: str) -> None:
+        found = parse_key(name)
+        if name in (self._last_checkpoints() if found is None else self._needed((found.topic_id, found.partition))):
+            raise ViolationError("R3", f"{name} is deleted, although it is needed")
+
+    def garbage(self) -> list[str]:
+        """The files that nothing names and that can't be committed any more."""
+        found = {name: key for name in self._content.files if (key := parse_key(name)) is not None}
+        needed = {
+            name for key in {(one.topic_id, one.partition) for one in found.values()} for name in self._needed(key)
+        }
+        return [
+            name
+            for name, one in found.items()
+            if name not in needed
+            and (one.topic_id not in self._image.topics or one.number <= self._image.remote.partition(*one[:2]).number)
+        ]
+
+    # ---- the nodes
+
+    @contextlib.contextmanager
+    def installed(self) -> Iterator[None]:
+        with contextlib.ExitStack() as stack:
+            for owner, name, wrapper in (
+                (Uploads, "_build", self._build),
+                (Replica, "fetch_now", self._fetch_now),
+                (PartitionLog, "delete_records_before", self._delete_records_before),
+                (PartitionLog, "append_replicated", self._append_replicated),
+            ):
+                stack.enter_context(patch.object(owner, name, wrapper(getattr(owner, name))))
+            yield
+
+    def _require(self, promise: str, holds: object, message: str) -> None:
+        if not holds and self._watch.violation is None:
+            self._watch.violation = ViolationError(promise, f"node {current_process().address}: {message}")
+
+    def _build(self, real: Any) -> Any:
+        async def build(uploads: Uploads, led: Any, *args: Any) -> Any:
+            stable_offset = led.log.last_stable_offset
+            built = await real(uploads, led, *args)
+            end_offset = 0 if built is None else built.head.end_offset
+            holds = end_offset <= max(stable_offset, led.log.last_stable_offset)
+            self._require("R2", holds, f"an object of {led.log} ends at {end_offset}, stable is {stable_offset}")
+            return built
+
+        return build
+
+    def _fetch_now(self, real: Any) -> Any:
+        def fetch_now(replica: Replica, offset: int, **how: Any) -> Any:
+            try:
+                return real(replica, offset, **how)
+            except OffsetOutOfRangeError:
+                checkers = self._watch.of(replica.key)
+                is_wrong = checkers.state is not None and checkers.deleted_to <= offset < replica.log.log_start_offset
+                self._require("R4", not is_wrong, f"offset {offset} of {replica.log} is called out of range")
+                raise
+
+        return fetch_now
+
+    def _delete_records_before(self, real: Any) -> Any:
+        def delete_records_before(log: PartitionLog, offset: int) -> None:
+            checkers = self._watch.of(log.key)
+            allowed = max(checkers.deleted_to, checkers.stored_to or 0)
+            self._require("R1", offset <= allowed, f"{log} is freed up to {offset}, stored or deleted is {allowed}")
+            real(log, offset)
+
+        return delete_records_before
+
+    def _append_replicated(self, real: Any) -> Any:
+        def append_replicated(log: PartitionLog, buffer: Any, **how: Any) -> Any:
+            checkers = self._watch.of(log.key)
+            if log.config.is_tiered and checkers.deleted_to < log.log_start_offset == log.log_end_offset:
+                self.new_replicas += 1
+                unknown = self._leaders_producers(log) - log.known_producers().entries.keys()
+                self._require("S13", not unknown, f"{log} begins without the producers {sorted(unknown)}")
+            return real(log, buffer, **how)
+
+        return append_replicated
+
+    def _leaders_producers(self, log: PartitionLog) -> set[int]:
+        """Those that the leader knows, and whose last batch is only in the store."""
+        deleted_to = self._watch.of(log.key).deleted_to
+        for _, replica in self._cluster.replicas():
+            if replica.key == log.key and replica.is_leader and (state := replica.log.producers._state) is not None:
+                return {
+                    producer_id
+                    for producer_id, entry in state.entries.items()
+                    if entry.batches and deleted_to <= entry.batches[-1].last_offset < log.log_start_offset
+                }
+        return set()
