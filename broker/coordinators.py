@@ -16,6 +16,7 @@ from broker.coordination.host import HostContext
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.host import GroupHost
 from broker.replication.replica import Replica
+from broker.shares.service import Shares
 from broker.transactions.directory import TransactionDirectory
 from broker.transactions.hanging import HangingWatch
 from broker.transactions.host import TransactionHost
@@ -48,6 +49,7 @@ class Coordinators:
         self.groups = GroupHost(hosts, config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(hosts, tls=tls)
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
+        self.shares = Shares(hosts, self.groups, self.calls)
         self.transactions = TransactionHost(new_context(), config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(hosts, self.transactions, self.groups, self.calls)
         self.directory = TransactionDirectory(hosts, self.transactions, self.calls, authorizer)
@@ -55,7 +57,7 @@ class Coordinators:
         self._orphans = Orphans(hosts, self.directory, self.participant, self.calls, self.hanging_watch)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        for part in (self.groups, self.transactions, self.hanging_watch, self.calls):
+        for part in (self.groups, self.transactions, self.hanging_watch, self.shares, self.calls):
             part.on_image_change(image, delta)
 
     def run(self, start_task: Callable[[Coroutine[Any, Any, None], str], object]) -> None:
@@ -70,5 +72,5 @@ class Coordinators:
         self.transactions.resign()
 
     async def close(self) -> None:
-        for part in (self.transactions, self.calls, self.producer_ids, self.groups):
+        for part in (self.shares, self.transactions, self.calls, self.producer_ids, self.groups):
             await part.close()

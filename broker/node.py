@@ -147,7 +147,7 @@ class Node:
             self._host_context, self.config, self.authorizer, replicas=self.replicas, tls=lambda: self.replication_tls
         )
         self.groups, self.transactions, self.calls = parts.groups, parts.transactions, parts.calls
-        self.producer_ids, self.participant = parts.producer_ids, parts.participant
+        self.producer_ids, self.participant, self.shares = parts.producer_ids, parts.participant, parts.shares
         self.transaction_directory, self.hanging_watch = parts.directory, parts.hanging_watch
 
     @property
@@ -340,6 +340,7 @@ class Node:
             session=self._session,
             clock=self.clock,
             hanging_transactions=lambda: self.hanging_watch.summary,
+            queues=lambda: self.shares.troubles,
             full_disks=self._directories.space.full_disks,
             set_aside=lambda: self._directories.set_aside,
             store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later

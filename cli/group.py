@@ -17,7 +17,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, print_rows
+from cli.terminal.rendering import Column, age, print_rows
 from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
 
@@ -30,6 +30,7 @@ COMMANDS: Final = {
     "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
 }
 GROUPS: Final = f"{CLUSTER}/consumer-groups"
+SHARE: Final = "SHARE"
 Row = dict[str, Any]
 
 
@@ -97,6 +98,21 @@ _OFFSET_COLUMNS: Final = (
     Column("CLIENT-ID", "client_id", spare=1),
     Column("INSTANCE-ID", "instance_id", wide=True),
 )
+_QUEUE_COLUMNS: Final = (
+    Column("GROUP", "consumer_group_id"),
+    Column("TOPIC", "topic_name"),
+    Column("PARTITION", "partition_id"),
+    Column("START-OFFSET", "start_offset", spare=2),
+    Column("LAG", "lag"),
+    Column("WAITING", "waiting_count"),
+    Column("ACQUIRED", "acquired_count"),
+    Column("DELAYED", "delayed_count"),
+    Column("DEAD", "dead_count"),
+    Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
+    Column("DROPPED", "dropped_count", spare=1),
+    Column("EXPIRED", "expired_count", spare=1),
+    Column("DYING", "dying_count", wide=True),
+)
 _MEMBER_COLUMNS: Final = (
     Column("GROUP", "consumer_group_id"),
     Column("CONSUMER-ID", "consumer_id"),
@@ -127,6 +143,9 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
 
     CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, "-" without a committed
     offset.
+
+    A share group shows its jobs: LAG are the unfinished ones, DEAD those in its dead letters, DROPPED those that it
+    gave up without a copy, EXPIRED those that retention deleted first. OLDEST is the age of the first unfinished one.
     """
     if members and state:
         raise click.UsageError("--members and --state exclude each other.")
@@ -147,26 +166,51 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
     wanted = names or [found["consumer_group_id"] for found in client.get_list(GROUPS)]
     groups = [without_links(client.get(_path(name))) for name in wanted]
     for found in groups:
-        if not found["members_count"]:
+        if not found["members_count"] and (members or found["type"] != SHARE):  # HTTP workers are no members
             name = printable(found["consumer_group_id"])
             invocation.notice(f"Consumer group '{name}' has no active members.")
     if state:
         print_rows(invocation, _STATE_COLUMNS, groups)
         return
     rows: list[Row] = []
+    queues: list[Row] = []
     for found in groups:
         name = found["consumer_group_id"]
-        lags = [without_links(one) for one in client.get_list(f"{_path(name)}/lags")]
-        rows += _members(client, name, lags) if members else lags
-    if rows or invocation.is_machine_readable:
-        name_column, *columns = _MEMBER_COLUMNS if members else _OFFSET_COLUMNS
-        print_rows(invocation, [name_column._replace(spare=int(len(groups) == 1)), *columns], rows)
+        if found["type"] != SHARE:
+            lags = [without_links(one) for one in client.get_list(f"{_path(name)}/lags")]
+            rows += _members(client, name, lags) if members else lags
+        elif members:
+            rows += _members(client, name, None)
+        else:
+            partitions = client.get(f"{CLUSTER}/share-groups/{segment(name)}")["partitions"]
+            queues += [{"consumer_group_id": name, **one} for one in partitions]
+    if invocation.is_machine_readable:
+        print_rows(invocation, (), [*rows, *queues])
+    else:
+        tables = (_MEMBER_COLUMNS if members else _OFFSET_COLUMNS, rows), (_QUEUE_COLUMNS, queues)
+        _print_tables(invocation, [table for table in tables if table[1]], is_one_group=len(groups) == 1)
+    for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
+        invocation.notice(f"Dead letters wait: {failure}")
 
 
-def _members(client: HttpClient, name: str, lags: Sequence[Mapping[str, Any]]) -> list[Row]:
+def _print_tables(
+    invocation: Invocation, tables: Sequence[tuple[Sequence[Column], Sequence[Row]]], *, is_one_group: bool
+) -> None:
+    for index, ((name_column, *columns), rows) in enumerate(tables):
+        if index:
+            click.echo()
+        print_rows(invocation, [name_column._replace(spare=int(is_one_group)), *columns], rows)
+
+
+def _members(client: HttpClient, name: str, lags: Sequence[Mapping[str, Any]] | None) -> list[Row]:
+    """`lags` None: a share group, whose partitions have several members."""
     rows = [without_links(one) for one in client.get_list(f"{_path(name)}/consumers")]
     for row in rows:
-        own = [f"{one['topic_name']}-{one['partition_id']}" for one in lags if one["consumer_id"] == row["consumer_id"]]
+        path = f"{_path(name)}/consumers/{segment(row['consumer_id'])}/assignments"
+        assigned = (
+            client.get_list(path) if lags is None else [one for one in lags if one["consumer_id"] == row["consumer_id"]]
+        )
+        own = [f"{one['topic_name']}-{one['partition_id']}" for one in assigned]
         row |= {"partitions_count": len(own), "assignment": own}
     return rows
 

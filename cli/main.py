@@ -26,6 +26,7 @@ COMMANDS = {
     "topic": ("cli.topic:topic", "Create, list, describe, configure and delete topics."),
     "produce": ("cli.produce:produce", "Write lines from stdin to a topic."),
     "consume": ("cli.consume:consume", "Print the records of topics."),
+    "work": ("cli.work:work", "Run a command for each job of a queue."),
     "group": ("cli.group:group", "List, describe, configure, seek and delete groups."),
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
     "backup": ("cli.backup:backup", "Copy a running cluster to a folder or to S3."),

@@ -94,6 +94,21 @@ class StoreReport(Struct, frozen=True, kw_only=True):
     notices: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
 
 
+class QueueTrouble(Struct, frozen=True):
+    """What is wrong with a share group in one partition: one of the two."""
+
+    group_id: bounds.RequestedNameField
+    partition: bounds.RequestedNameField
+    copy_failure: bounds.MessageField = ""
+    """Why its dead letters wait."""
+    expired_count: bounds.BytesField = 0
+    """How many of its jobs have left the log unfinished."""
+
+
+QUEUES_NAMED_MAX: Final = 20
+QueueTroubles = Annotated[tuple[QueueTrouble, ...], Meta(max_length=QUEUES_NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -108,6 +123,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     hanging_transactions: HangingByCause = ()
     full_disks: FullDisks | UnsetType = UNSET
     """Left out if there are none, and before metadata version 4."""
+    queues: QueueTroubles | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
 
@@ -127,6 +143,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     without_disk: Brokers = ()
     """Brokers whose log directories are all offline."""
     hanging_transactions: HangingByCause = ()
+    queues: QueueTroubles | UnsetType = UNSET
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -177,6 +194,7 @@ def troubles_of(
         cut_links=tuple(sorted(cut)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
+        queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

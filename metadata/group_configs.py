@@ -5,11 +5,14 @@ outlast its deletion. The value in force is the group's own, else that of the no
 default. Invariant: `validate` returns canonical text that readers parse without checks.
 """
 
+import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
+from wire.errors import ErrorCode, RefusedError
 
 GROUPS_MAX: Final = 100_000
 """How many groups may have settings, since every node keeps them in memory."""
@@ -19,6 +22,29 @@ TIME_MS_MIN: Final = 100
 CONSUMER_SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 CONSUMER_HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"
 CONSUMER_ASSIGNMENT_INTERVAL: Final = "consumer.assignment.interval.ms"
+DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+SHARE_START: Final = "share.auto.offset.reset"
+SHARE_DELIVERY_LIMIT: Final = "share.delivery.count.limit"
+SHARE_HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"
+SHARE_ISOLATION: Final = "share.isolation.level"
+SHARE_LOCKS_MAX: Final = "share.partition.max.record.locks"
+SHARE_LOCK_DURATION: Final = "share.record.lock.duration.ms"
+SHARE_RENEW: Final = "share.renew.acknowledge.enable"
+SHARE_DELAYS: Final = "share.retry.delays.ms"
+SHARE_SESSION_TIMEOUT: Final = "share.session.timeout.ms"
+
+DEAD_LETTER_PREFIX: Final = "dlq."
+SHARE_DELIVERIES_MAX: Final = 32_767
+SHARE_UNFINISHED_MAX: Final = 10_000
+WAIT_MS_MAX: Final = 12 * 3_600_000
+"""The longest lock, and the longest delay."""
+DELAYS_MAX: Final = 100
+_TOPIC_NAME: Final = r"[a-zA-Z0-9._-]{1,249}"
+_DURATION: Final = (
+    r"(?i)P(?=.)(?:([0-9]{1,5})D)?(?:T(?=.)(?:([0-9]{1,7})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,11}(?:\.[0-9]{0,9})?)S)?)?"
+)
+"""ISO 8601, as Java reads it."""
 
 
 def _number(name: str, default: int, bounds: tuple[int, int], documentation: str) -> TopicConfig:
@@ -30,6 +56,17 @@ def _number(name: str, default: int, bounds: tuple[int, int], documentation: str
         broker_key=f"group.{name}",
         minimum=minimum,
         maximum=maximum,
+        documentation=documentation,
+    )
+
+
+def _text(name: str, kind: ConfigType, default: str, documentation: str, choices: str = "") -> TopicConfig:
+    return TopicConfig(
+        name=name,
+        type=kind,
+        default=default,
+        broker_key=f"group.{name}",
+        choices=tuple(choices.split()),
         documentation=documentation,
     )
 
@@ -46,6 +83,35 @@ _CONFIGS: Final = (
             "How often members send a heartbeat: at least twice in a session, and every 500 ms while they wait for "
             "partitions."),
     _number(CONSUMER_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
+            "Remove a member that sends no heartbeat for this long."),
+    _text(DEAD_LETTER_COPY, ConfigType.BOOLEAN, "false",
+          "Whether a dead letter has the record's key and value, and not only headers."),
+    _text(DEAD_LETTER_TOPIC, ConfigType.STRING, "",
+          "The topic for records that are rejected or have used up their deliveries; it begins with `dlq.`. Without "
+          "one they are dropped."),
+    replace(_number("share.assignment.interval.ms", 0, (0, MAX_INT32),
+                    "Accepted without effect. A member gets its partitions with each heartbeat."), has_effect=False),
+    replace(_text("share.assignor.offload.enable", ConfigType.BOOLEAN, "true",
+                  "Accepted without effect. The coordinator computes assignments itself."), has_effect=False),
+    _text(SHARE_START, ConfigType.STRING, "latest",
+          "Where the group starts in a topic: `latest`, `earliest`, or as `by_duration:PT1H` an hour back."),
+    _number(SHARE_DELIVERY_LIMIT, 5, (1, SHARE_DELIVERIES_MAX), "How often a record is given out at most."),
+    _number(SHARE_HEARTBEAT_INTERVAL, 5_000, (TIME_MS_MIN, MAX_INT32),
+            "How often members send a heartbeat: at least twice in a session, and every 500 ms while they wait for "
+            "partitions."),
+    _text(SHARE_ISOLATION, ConfigType.STRING, "read_uncommitted",
+          "`read_committed`: give out no records of open or aborted transactions. `read_uncommitted`: all.",
+          "read_committed read_uncommitted"),
+    _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
+            "How many records of a partition may be given out and not finished: locked, delayed or waiting for their "
+            "copy. 1 keeps the partition's order."),
+    _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
+            "How long a worker has for a record, unless it renews the lock."),
+    _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
+    _text(SHARE_DELAYS, ConfigType.STRING, "",
+          "The wait after a record's first release, after its second and so on, with commas; the last one repeats. "
+          "Kafka does not have it."),
+    _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
 )
 # fmt: on
@@ -64,4 +130,35 @@ def find_config(name: str) -> TopicConfig:
 
 def validate(name: str, text: str) -> str:
     """The value in canonical text; raises RefusedError(INVALID_CONFIG) that names the key and the allowed values."""
-    return validate_value(find_config(name), text)
+    value, allowed = validate_value(find_config(name), text), None
+    if name == SHARE_START and value not in ("earliest", "latest") and _duration_ms(value) is None:
+        allowed = "earliest, latest, or by_duration: and a duration such as PT1H or P2D"
+    elif (
+        name == DEAD_LETTER_TOPIC
+        and value
+        and not (value.startswith(DEAD_LETTER_PREFIX) and re.fullmatch(_TOPIC_NAME, value))
+    ):
+        allowed = f"the name of a topic that begins with {DEAD_LETTER_PREFIX!r}, or empty"
+    elif name == SHARE_DELAYS and value:
+        parts = [part.strip() for part in value.split(",")]
+        if len(parts) <= DELAYS_MAX and all(
+            re.fullmatch("[0-9]{1,8}", one) and int(one) <= WAIT_MS_MAX for one in parts
+        ):
+            return ",".join(str(int(part)) for part in parts)
+        allowed = f"up to {DELAYS_MAX} whole numbers from 0 to {WAIT_MS_MAX} with commas, or empty"
+    if allowed is not None:
+        raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} can't be {value[:60]!r}: it must be {allowed}")
+    return value
+
+
+def parse_start(value: str) -> int | None:
+    """The age of the records with which a share group starts: 0 for `latest`, None for `earliest`."""
+    return 0 if value == "latest" else _duration_ms(value)
+
+
+def _duration_ms(value: str) -> int | None:
+    kind, _, text = value.partition(":")
+    if kind != "by_duration" or (found := re.fullmatch(_DURATION, text)) is None:
+        return None
+    days, hours, minutes, seconds = (float(part or 0) for part in found.groups())
+    return round(1000 * (((days * 24 + hours) * 60 + minutes) * 60 + seconds))

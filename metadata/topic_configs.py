@@ -18,6 +18,8 @@ MIN_IN_SYNC: Final = "min.insync.replicas"
 """The name of the topic setting, and of its default for all brokers."""
 MIRROR_SOURCE: Final = "mirror.source"
 """Kraft's own setting. A topic has it with a text that is not empty, or not at all."""
+TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
+"""A setting that each topic needs for itself: brokers have no default for it."""
 
 
 class ConfigType(StrEnum):
@@ -177,6 +179,7 @@ _CONFIGS: Final = (
             "The zstd level of batches that the broker builds from HTTP requests, up to 22."),
     _number("delete.retention.ms", _DAY_MS, "log.cleaner.delete.retention.ms", (0, MAX_INT64),
             "How long a compacted log keeps the markers of deleted keys (records with a null value)."),
+    _flag(TAKES_DEAD_LETTERS, TAKES_DEAD_LETTERS, "Allow share groups to write their dead letters to this topic."),
     _ignored(_number("file.delete.delay.ms", "60000", "log.segment.delete.delay.ms", (0, MAX_INT64),
                      "Brokers remove files of deleted segments at once.")),
     _number("flush.messages", "1", "log.flush.interval.messages", (1, MAX_INT64),

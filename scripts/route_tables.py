@@ -1,4 +1,4 @@
-"""Fills the tables of docs/routes.md from the declarations of the routes; `scripts/check --fix` runs it.
+"""Fills the tables of routes in docs/ from the declarations of the routes; `scripts/check --fix` runs it.
 
 Which rows a table has, and in which order, the page says by their first cell, the method and the path. The rest of a
 row is made here.
@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import Final
 
 from api.http.routes import routes
-from api.http.routing.path_templates import CLUSTER, GROUP, INSTANCE, PARTITION, TOPIC
+from api.http.routing.path_templates import CLUSTER, GROUP, INSTANCE, PARTITION, SHARE_GROUP, TOPIC
 from api.http.routing.route import Route
 
-PAGE: Final = Path(__file__).resolve().parent.parent / "docs" / "routes.md"
-BEGINNINGS: Final = {"C": CLUSTER, "T": TOPIC, "P": PARTITION, "G": GROUP, "I": INSTANCE, "": ""}
+DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
+PAGES: Final = (DOCS / "routes.md", DOCS / "http-queues.md")
+BEGINNINGS: Final = {"C": CLUSTER, "T": TOPIC, "P": PARTITION, "G": GROUP, "I": INSTANCE, "Q": SHARE_GROUP, "": ""}
 """What the letters stand for with which a path may begin."""
-ROW: Final = re.compile(r"\| `(?P<method>GET|POST|PUT|PATCH|DELETE) (?P<letter>[CTPGI]?)(?P<path>/[^`]*)?` \|")
+ROW: Final = re.compile(r"\| `(?P<method>GET|POST|PUT|PATCH|DELETE) (?P<letter>[CTPGIQ]?)(?P<path>/[^`]*)?` \|")
 
 
 @cache
@@ -48,4 +49,5 @@ def _meaning(route: Route) -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(filled(PAGE), encoding="utf-8")
+    for path in PAGES:
+        path.write_text(filled(path), encoding="utf-8")

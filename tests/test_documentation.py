@@ -27,6 +27,7 @@ TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
 GROUP_SETTINGS = (ROOT / "docs" / "group-settings.md").read_text()
 HTTP = (ROOT / "docs" / "http.md").read_text()
 GROUPS = (ROOT / "docs" / "http-groups.md").read_text()
+QUEUES = (ROOT / "docs" / "http-queues.md").read_text()
 KAFKA = (ROOT / "docs" / "kafka.md").read_text()
 INVARIANTS = (ROOT / "docs" / "invariants.md").read_text()
 
@@ -79,11 +80,11 @@ def served_routes():
 def test_the_tables_list_every_route_once_and_say_what_is_declared():
     from scripts import route_tables  # noqa: PLC0415 - as above
 
-    listed = route_tables.routes_in(route_tables.PAGE)
+    listed = [route for page in route_tables.PAGES for route in route_tables.routes_in(page)]
     parts_of_the_console = {route for route in served_routes() if route.startswith("GET /console/")}
     assert sorted(served_routes() - parts_of_the_console) == sorted(listed), "add or remove a row | `GET C/path` | |"
-    page = route_tables.PAGE
-    assert route_tables.filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables"
+    for page in route_tables.PAGES:
+        assert route_tables.filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables"
 
 
 def test_every_address_in_an_example_is_a_route():
@@ -104,7 +105,7 @@ def test_every_error_code_is_in_the_table():
         value for name, value in {**vars(errors), **vars(group_errors)}.items()
         if name.isupper() and isinstance(value, int) and 400 <= value and not name.endswith(("_S", "_MAX"))
     }  # fmt: skip
-    table = "".join(page.split("\n## Errors\n")[1].split("\n## ")[0] for page in (HTTP, GROUPS))
+    table = "".join(page.split("\n## Errors\n")[1].split("\n## ")[0] for page in (HTTP, GROUPS, QUEUES))
     named = {int(number) for number in re.findall(r"\b(\d{3}|\d{5})\b", table)}
     assert set() == {code for code in codes if code not in named and code != errors.PAYLOAD}
 

@@ -10,7 +10,7 @@ from typing import Final
 from wire.schema import Array, Message, Nested, fields_of
 from wire.source import Source
 
-CODES: Final = ("error_code", "partition_error_code")
+CODES: Final = ("error_code", "partition_error_code", "acknowledge_error_code")
 
 Finder = Callable[[Message], list[int]]
 

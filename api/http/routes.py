@@ -13,6 +13,7 @@ from api.http.route_tables import (
     records,
     remote_storage,
     replication,
+    shares,
     topics,
     transactions,
     v2,
@@ -22,6 +23,6 @@ from api.http.routing.route import Route
 
 def routes() -> list[Route]:
     """Return the routes in the order of matching: those that clients call most often come first."""
-    early = (records, topics, clusters, brokers, replication, groups)
+    early = (records, shares, topics, clusters, brokers, replication, groups)
     tables = (*early, overviews, transactions, access, copying, remote_storage, instances, v2, documents, console)
     return [route for table in tables for route in table.routes()]

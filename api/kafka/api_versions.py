@@ -29,7 +29,7 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 METADATA_FEATURE: Final = "kraft.metadata.version"
 """The cluster's metadata version. Kafka's `metadata.version` has other levels, which its tools know by name."""
 TRANSACTION_FEATURE: Final = "transaction.version"
-GROUP_FEATURES: Final = {"group.version": 1}
+GROUP_FEATURES: Final = {"group.version": 1, "share.version": 2}
 """The kinds of groups. Metadata version 4 brings these levels, and no request changes them."""
 SUPPORTED_FEATURES: Final = (
     *(SupportedFeatureKey(name, 0, level) for name, level in GROUP_FEATURES.items()),

@@ -163,6 +163,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         for pending in self._pending:
             pending.cancel()
         self._pending.clear()
+        self._context.share_sessions.on_connection_lost(self)
         self._unhandled.clear()
         self.throttle.close()
         self._incoming.close()

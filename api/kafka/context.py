@@ -39,6 +39,8 @@ from broker.leadership_handover import LeadershipHandover
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
 from broker.replication.replica import Replica
+from broker.shares.service import Shares
+from broker.shares.sessions import ShareSessions
 from broker.transactions.host import TransactionHost
 from broker.transactions.participant import Participant
 from kraft.quorum import MetadataQuorum
@@ -65,6 +67,7 @@ class KafkaNode(Protocol):
     purgatory: AsyncPurgatory
     producer_ids: ProducerIds
     groups: GroupHost
+    shares: Shares
     transactions: TransactionHost
     participant: Participant
     calls: BrokerCalls
@@ -135,10 +138,12 @@ class KafkaContext:
         self.bytes_in_flight = BytesInFlight(settings.in_flight_bytes_max)
         self.refusals = Refusals()
         self.led = LedReplicas(image=lambda: node.image, find=node.replica)
+        self.read_rights = ReadRights(node.authorizer, lambda: node.image)
+        self.share_sessions = ShareSessions(node.config.groups.share_sessions_max)
         self.fetches = PartitionFetches(
             replica=lambda topic_id, partition: self.led.topic(topic_id).replica(partition),
             image=lambda: node.image,
-            rights=ReadRights(node.authorizer, lambda: node.image),
+            rights=self.read_rights,
             loop=loop,
             read_all_s=settings.read_all_s,
         )
@@ -190,6 +195,7 @@ class KafkaContext:
         self.is_draining = True
         self.fetches.answer_all_now()
         self.sessions.close_all()
+        self.share_sessions.drain()
 
 
 class ListenerContext:

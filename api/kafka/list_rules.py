@@ -14,6 +14,7 @@ CHANGES_MAX: Final = 10_000
 FEW_MAX: Final = 1_000
 """For lists of which clients send a handful."""
 PARTITIONS: Final = "topics.partitions"
+ACKNOWLEDGEMENTS: Final = f"{PARTITIONS}.acknowledgement_batches"
 INDEXES: Final = "topics.partition_indexes"
 
 LIST_RULES: Final[Mapping[ApiKey, ListRule]] = {
@@ -45,6 +46,15 @@ LIST_RULES: Final[Mapping[ApiKey, ListRule]] = {
     ApiKey.CONSUMER_GROUP_DESCRIBE: InParts({"group_ids": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
     ApiKey.DELETE_GROUPS: InParts({"groups_names": "results"}, at_once=100, part_entries=100, drops_repeats=True),
     ApiKey.LIST_GROUPS: AtMost(FEW_MAX, "states_filter", "types_filter"),
+    ApiKey.SHARE_GROUP_HEARTBEAT: AtMost(CHANGES_MAX, "subscribed_topic_names"),
+    ApiKey.SHARE_GROUP_DESCRIBE: InParts({"group_ids": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
+    ApiKey.SHARE_FETCH: AtMost(CHANGES_MAX, ACKNOWLEDGEMENTS, "forgotten_topics_data.partitions"),
+    ApiKey.SHARE_ACKNOWLEDGE: AtMost(CHANGES_MAX, ACKNOWLEDGEMENTS),
+    ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS: InParts(
+        {f"groups.{PARTITIONS}": f"groups.{PARTITIONS}"}, at_once=4, part_entries=2_000, drops_repeats=True
+    ),
+    ApiKey.ALTER_SHARE_GROUP_OFFSETS: AtMost(CHANGES_MAX, PARTITIONS),
+    ApiKey.DELETE_SHARE_GROUP_OFFSETS: AtMost(CHANGES_MAX, "topics"),
     # -- transactions
     ApiKey.ADD_PARTITIONS_TO_TXN: AtMost(CHANGES_MAX, f"v3_and_below_{PARTITIONS}", f"transactions.{PARTITIONS}"),
     ApiKey.TXN_OFFSET_COMMIT: InParts({PARTITIONS: PARTITIONS}, part_entries=1_000),
@@ -79,6 +89,7 @@ ONE_AT_A_TIME: Final = frozenset(
     for key in (
         *(ApiKey.FETCH, ApiKey.METADATA, ApiKey.DESCRIBE_LOG_DIRS, ApiKey.LIST_GROUPS, ApiKey.LIST_TRANSACTIONS),
         *(ApiKey.DESCRIBE_ACLS, ApiKey.DESCRIBE_CLIENT_QUOTAS, ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS),
+        ApiKey.SHARE_FETCH,
     )
 )
 """APIs whose short requests can get large answers. A connection's next request of such an API waits for the answer."""

@@ -68,11 +68,21 @@ from api.kafka.rights import (
     metadata_needs,
     offset_fetch_needs,
     record_needs,
+    share_needs,
     topic_needs,
     transaction_needs,
 )
 from api.kafka.rights.guard import guarded
 from api.kafka.rights.needs import Needs, cluster, group, nothing
+from api.kafka.shares import (
+    alter_share_group_offsets,
+    delete_share_group_offsets,
+    describe_share_group_offsets,
+    share_acknowledge,
+    share_fetch,
+    share_group_describe,
+    share_group_heartbeat,
+)
 from api.kafka.transactions import (
     add_offsets_to_txn,
     add_partitions_to_txn,
@@ -240,6 +250,23 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
     ),
     ApiKey.CONSUMER_GROUP_DESCRIBE: _Api(
         consumer_group_describe.handle, group_needs.consumer_group_describe, Access.READS, request_scope.groups_by_id
+    ),
+    ApiKey.SHARE_GROUP_HEARTBEAT: _Api(
+        share_group_heartbeat.handle, share_needs.heartbeat, Access.CHANGES, request_scope.one_group
+    ),
+    ApiKey.SHARE_GROUP_DESCRIBE: _Api(
+        share_group_describe.handle, share_needs.describe, Access.READS, request_scope.groups_by_id
+    ),
+    ApiKey.SHARE_FETCH: _Api(share_fetch.handle, share_needs.work),
+    ApiKey.SHARE_ACKNOWLEDGE: _Api(share_acknowledge.handle, share_needs.work),
+    ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS: _Api(
+        describe_share_group_offsets.handle, share_needs.describe_offsets, Access.READS, request_scope.all_groups
+    ),
+    ApiKey.ALTER_SHARE_GROUP_OFFSETS: _Api(
+        alter_share_group_offsets.handle, share_needs.alter_offsets, Access.CHANGES, request_scope.one_group
+    ),
+    ApiKey.DELETE_SHARE_GROUP_OFFSETS: _Api(
+        delete_share_group_offsets.handle, share_needs.delete_offsets, Access.CHANGES, request_scope.one_group
     ),
     ApiKey.LIST_CONFIG_RESOURCES: _Api(
         list_config_resources.handle, cluster(Operation.DESCRIBE_CONFIGS), Access.READS, request_scope.all_topics

@@ -26,7 +26,7 @@ from broker.configuration.listener_keys import LISTENER_KEYS
 from broker.configuration.node_config import PARTS, NodeConfig
 from metadata.broker_settings import DYNAMIC_SETTINGS, OF_TOPICS_ONLY
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.topic_configs import MIRROR_SOURCE, TOPIC_CONFIGS, TopicConfig, canonical
+from metadata.topic_configs import MIRROR_SOURCE, TAKES_DEAD_LETTERS, TOPIC_CONFIGS, TopicConfig, canonical
 
 # fmt: off
 _COMBINED: Final = (  # `config_rules.py` combines them into fields
@@ -151,7 +151,7 @@ _COARSE: Final = {  # keys with another unit than the topic's setting
 
 def _topic_default_keys(config: TopicConfig) -> Iterator[Key]:
     """The keys of the default for a topic's setting."""
-    if config.name == MIRROR_SOURCE:
+    if config.name in (MIRROR_SOURCE, TAKES_DEAD_LETTERS):
         return
     for name, factor in _COARSE.get(config.name, {}).items():
         parse = Integer(config.minimum, MAX_INT32, factor)
@@ -231,7 +231,7 @@ zookeeper.max.in.flight.requests zookeeper.session.timeout.ms zookeeper.set.acl
 KAFKA_ONLY_KEYS: Final = {
     *_KAFKA_NAMES.split(),
     *DYNAMIC_SETTINGS,
-    *(one.broker_key for one in TOPIC_CONFIGS.values() if one.name != MIRROR_SOURCE),
+    *(one.broker_key for one in TOPIC_CONFIGS.values() if one.name not in (MIRROR_SOURCE, TAKES_DEAD_LETTERS)),
 } - KEYS.keys()
 KAFKA_ONLY_PREFIXES: Final = ("listener.name.", "ssl.", "sasl.", "confluent.", "group.", "share.", "remote.log.")
 

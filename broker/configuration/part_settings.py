@@ -10,6 +10,11 @@ from metadata.group_configs import (
     CONSUMER_HEARTBEAT_INTERVAL,
     CONSUMER_SESSION_TIMEOUT,
     GROUP_CONFIGS,
+    SHARE_DELIVERY_LIMIT,
+    SHARE_HEARTBEAT_INTERVAL,
+    SHARE_LOCK_DURATION,
+    SHARE_LOCKS_MAX,
+    SHARE_SESSION_TIMEOUT,
 )
 from metadata.integers import MAX_INT32, MAX_INT64
 
@@ -45,6 +50,15 @@ class GroupSettings:
     consumer_session_timeout_ms: int = group_default(CONSUMER_SESSION_TIMEOUT)
     consumer_heartbeat_interval_ms: int = group_default(CONSUMER_HEARTBEAT_INTERVAL)
     consumer_assignment_interval_ms: int = group_default(CONSUMER_ASSIGNMENT_INTERVAL)
+    share_session_timeout_ms: int = group_default(SHARE_SESSION_TIMEOUT)
+    share_heartbeat_interval_ms: int = group_default(SHARE_HEARTBEAT_INTERVAL)
+    share_lock_duration_ms: int = group_default(SHARE_LOCK_DURATION)
+    share_delivery_limit: int = group_default(SHARE_DELIVERY_LIMIT)
+    share_locks_max: int = group_default(SHARE_LOCKS_MAX)
+    share_sessions_max: int = setting(
+        "group.share.max.share.sessions", Integer(1, MAX_INT32), 10_000,
+        "Most members of share groups that fetch from this node. Kafka: 2,000.",
+    )
     member_metadata_bytes_max: int = 1 << 20
     """Limit for one member's metadata of all its protocols: some ten thousand topics."""
     group_metadata_bytes_max: int = 8 << 20
@@ -76,8 +90,8 @@ class GroupSettings:
         "until then. Kafka: 3.", default_text="that of `default.replication.factor`",
     )
     topic_segment_bytes: int = setting(
-        "offsets.topic.segment.bytes", Integer(1024, MAX_INT32), 100 * 2**20,
-        "Segment size of `__consumer_offsets`.",
+        "offsets.topic.segment.bytes", Integer(1024, MAX_INT32), 2**20,
+        "Segment size of `__consumer_offsets`. A new coordinator reads all that is not compacted. Kafka: 100 MiB.",
     )
 
 

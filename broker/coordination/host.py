@@ -170,6 +170,10 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             raise _loading_error()
         return leading
 
+    def loaded_shards(self) -> list[ShardType]:
+        """The shards that can answer now."""
+        return [shard for shard in self._shards.values() if shard.leads and shard.is_loaded]
+
     # ---- leadership
 
     def on_image_change(self, image: Image, delta: Delta) -> None:

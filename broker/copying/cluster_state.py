@@ -9,7 +9,6 @@ from archive.checkpoints import (
     RETENTION_KEYS,
     AccessCopy,
     Checkpoint,
-    GroupOffset,
     PartitionCopy,
     TopicCopy,
 )
@@ -28,7 +27,7 @@ async def cluster_state(
     """A checkpoint with number 0 and empty partitions. `control`: the mode that the node applies."""
     access = image.access
     topics = (one for one in image.topics.values() if one.name not in INTERNAL_TOPICS)
-    groups = ((group_id, tuple(GroupOffset(*one) for one in committed)) for group_id, committed in offsets.items())
+    groups = ((group_id, tuple(committed)) for group_id, committed in offsets.items())
     return Checkpoint(
         number=0,
         created_ms=now_ms,

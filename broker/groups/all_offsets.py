@@ -5,16 +5,18 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from archive.checkpoints import GroupOffset
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from broker.groups.group import GroupState
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
+from broker.groups.share.copies import copies_of
+from broker.groups.share.group import ShareGroup
 from broker.steps import Pace
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
-OffsetsByGroup: TypeAlias = dict[str, list[tuple[str, int, int, str]]]
-"""(topic, partition, offset, metadata) by group id."""
+OffsetsByGroup: TypeAlias = dict[str, list[GroupOffset]]
 
 
 class CoordinatedOffsets(Struct, frozen=True):
@@ -32,8 +34,11 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
     shards, pace = groups.shards(), Pace()
     offsets: OffsetsByGroup = {}
     for group in [group for shard in shards for group in shard.groups.values()]:
-        if group.offsets and group.state is not GroupState.DEAD:
-            offsets[group.group_id] = [(*one, committed.offset, committed.metadata) for one, committed in group.offsets]
+        if isinstance(group, ShareGroup):
+            if copies := list(copies_of(group)):
+                offsets[group.group_id] = copies
+        elif group.offsets and group.state is not GroupState.DEAD:
+            offsets[group.group_id] = [GroupOffset(*one, at.offset, at.metadata) for one, at in group.offsets]
         await pace.pause_if_due()
     return CoordinatedOffsets([shard.replica.partition for shard in shards if shard.leads], offsets)
 

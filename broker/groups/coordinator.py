@@ -20,6 +20,7 @@ from broker.groups.kind import KindRecord, kind_record
 from broker.groups.kinds import KINDS, read_kind_record
 from broker.groups.offset_store import OffsetStore
 from broker.groups.records import GroupRecord, OffsetRecord, read_record
+from broker.groups.share.coordinator import ShareCoordinator
 from metadata.image import Image
 from wire.errors import ErrorCode
 from wire.messages.join_group import JoinGroupResponse
@@ -36,6 +37,7 @@ class GroupCoordinator:
         self._settings = settings
         self.offsets = OffsetStore(self.effects, settings, self.groups, new_group=self._new)
         self.consumers = ConsumerRequests(self.context)
+        self.shares = ShareCoordinator(self.context)
 
     # ---- members that use the classic protocol
 

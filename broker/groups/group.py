@@ -24,6 +24,7 @@ class GroupType(StrEnum):
 
     CLASSIC = "classic"
     CONSUMER = "consumer"
+    SHARE = "share"
 
 
 class GroupState(StrEnum):
@@ -79,6 +80,8 @@ class Group(ABC):
     """A group at its coordinator."""
 
     type: ClassVar[GroupType]
+    expires: ClassVar[bool] = True
+    """False: the group stays until it is deleted, however long it is idle."""
     members: GroupMembers
 
     def __init__(self, group_id: str, *, wall_ms: int) -> None:

@@ -53,7 +53,8 @@ class GroupHost(CoordinatorHost[GroupShard]):
         self.settings = settings
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
-        self._audit = OffsetAudit(context.shards.loop)
+        self.audit = OffsetAudit(context.shards.loop)
+        self.on_share_groups_loaded: Callable[[], object] = lambda: None
 
     # ---- reading: these raise as `shard` and `shards`
 
@@ -65,6 +66,9 @@ class GroupHost(CoordinatorHost[GroupShard]):
         """Return this broker's groups that pass the filter, except those being deleted; pauses between steps."""
         groups = [group for shard in self.shards() for group in shard.groups.values()]
         return await keep(lambda group: group.state is not GroupState.DEAD and is_wanted(group), groups)
+
+    def is_share_group(self, group_id: str) -> bool:
+        return group_id in self.shard(group_id).core.shares.groups
 
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
         """The committed offsets of those partitions for which no commit or transaction is under way."""
@@ -128,19 +132,19 @@ class GroupHost(CoordinatorHost[GroupShard]):
             core.offsets.commit(call, commit, now)
 
         answer = self._ask(commit.group_id, question)
-        self._audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))
+        self.audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))
         return answer
 
     def delete_offsets(
         self, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None
     ) -> NowOrLater[ChangeResult]:
         answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_offsets(call, group_id, partitions))
-        self._audit.delete_offsets(answer, group_id, partitions, requester)
+        self.audit.delete_offsets(answer, group_id, partitions, requester)
         return answer
 
     def delete_group(self, group_id: str, requester: Identity | None) -> NowOrLater[ErrorCode]:
         answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_group(call, group_id))
-        self._audit.delete_group(answer, group_id, requester)
+        self.audit.delete_group(answer, group_id, requester)
         return answer
 
     def _ask(self, group_id: str, question: Callable[[GroupCoordinator, Call, Now], None]) -> NowOrLater[Any]:
@@ -157,6 +161,8 @@ class GroupHost(CoordinatorHost[GroupShard]):
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # perhaps before this broker led
+        if shard.core.shares.groups:
+            self.on_share_groups_loaded()
         if shard.groups:
             self._log.info("groups loaded", log=shard.replica.name, groups=len(shard.groups), seconds=seconds)
 
@@ -193,7 +199,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
         try:
             await asyncio.gather(self._expire_regularly(), self._clean_after_deletions())
         finally:
-            self._audit.end_period()
+            self.audit.end_period()
 
     async def _expire_regularly(self) -> None:
         while True:

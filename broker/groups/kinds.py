@@ -5,8 +5,9 @@ from typing import Final
 from broker.coordination.versioned import decode_versioned, version_of
 from broker.groups.consumer.loading import CONSUMER_KIND
 from broker.groups.kind import Kind, KindRecord
+from broker.groups.share.group import SHARE_KIND
 
-KINDS: Final[tuple[Kind, ...]] = (CONSUMER_KIND,)
+KINDS: Final[tuple[Kind, ...]] = (CONSUMER_KIND, SHARE_KIND)
 """Where the log has several kinds under one id, a classic group counts, else the first of these."""
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.groups.group import CONSUMER, Deadline, Group, GroupState
+from broker.groups.group import CONSUMER, Deadline, Group, GroupState, GroupType
 from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record
@@ -211,7 +211,7 @@ class OffsetStore:
     def delete_offsets(self, call: Call, group_id: str, partitions: Iterable[TopicPartition]) -> None:
         """Answer with an error code for each partition, or with one for the whole group."""
         group = self.existing_group(group_id)
-        if group is None:
+        if group is None or group.type is GroupType.SHARE:
             self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
             return
         if group.state is not GroupState.EMPTY and group.protocol_type != CONSUMER:
@@ -232,7 +232,7 @@ class OffsetStore:
     def delete_group(self, call: Call, group_id: str) -> None:
         """Answer with an error code when the deletion is in the log."""
         group = self.existing_group(group_id)
-        if group is None:
+        if group is None or group.type is GroupType.SHARE:  # `ShareCoordinator` deletes those
             self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
         elif group.state is not GroupState.EMPTY:
             self._effects.answer(call, ErrorCode.NON_EMPTY_GROUP)
@@ -274,6 +274,8 @@ class OffsetStore:
         Offsets that are being committed stay: the log would have the deletion after the commit.
         """
         for group in filter(None, map(self.existing_group, group_ids)):
+            if not group.expires:
+                continue
             under_way = self.changing_partitions(group.group_id)
             is_managed = group.protocol_type is not None and group.state is GroupState.EMPTY
             expired = group.offsets.expired_partitions(

@@ -83,6 +83,7 @@ class GroupShard(Shard[GroupCoordinator]):
             if isinstance(record, OffsetRecord):
                 self.offsets.load_pending(record, producer_id, self.now())
         self._undecided = PendingRecords()
+        self.core.shares.on_loaded()
         self.offsets.on_loaded(topics=self._image().topic_ids)
         self.offsets.forget_topics(self._deleted_topics)
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from broker.health.trouble_reasons import (
     NodeView,
+    expiry_notices,
     full_disk_reasons,
     known_full_disks,
     known_store_reports,
@@ -98,7 +99,11 @@ def health_of(
         found.reassigning,
         found.offline_replicas,
         found.on_one_machine,
-        [*set_aside_notices(troubles, view), *(notice for one in stores for notice in one.notices)],
+        [
+            *set_aside_notices(troubles, view),
+            *expiry_notices(troubles),
+            *(notice for one in stores for notice in one.notices),
+        ],
         sum(one.waiting_bytes for one in stores) if stores else None,
     )
 

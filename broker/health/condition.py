@@ -20,6 +20,7 @@ from metadata.broker_reports import (
     BrokerReport,
     FullDisk,
     HangingTransactions,
+    QueueTrouble,
     SetAsideRecords,
     StoreReport,
 )
@@ -42,6 +43,7 @@ class Condition:
         session: ControllerSession,
         clock: Clock,
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
+        queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
         store: Callable[[], StoreReport | None] = lambda: None,
@@ -56,6 +58,7 @@ class Condition:
         self._session = session
         self._clock = clock
         self._hanging_transactions = hanging_transactions
+        self._queues = queues
         self._full_disks = full_disks
         self._set_aside = set_aside
         self._store = store
@@ -76,6 +79,7 @@ class Condition:
             requests_wait_ms=max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
+            queues=self._queues() or UNSET,
             full_disks=full_disks if reports_disks else UNSET,
             set_aside=self._set_aside(),
             store=self._store() or UNSET,

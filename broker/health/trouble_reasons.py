@@ -62,6 +62,19 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
         advice = hanging_advice(first.cause, f"{first.topic}-{first.partition}", first.producer_id)
         needs_list = first.count > 1 or first.cause == HangingCause.UNFINISHED
         yield f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}"
+    for queue in troubles.queues or ():
+        if queue.copy_failure:
+            yield f"dead letters of share group {queue.group_id!r} wait in {queue.partition}: {queue.copy_failure}"
+
+
+def expiry_notices(troubles: ClusterTroubles) -> list[str]:
+    """One notice for each share group that has lost jobs within the last hour (Q2)."""
+    return [
+        f"share group {one.group_id!r} has lost {one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of "
+        f"{one.partition}: retention or a trim has deleted them unfinished; add workers, or keep records longer"
+        for one in troubles.queues or ()
+        if one.expired_count
+    ]
 
 
 def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:

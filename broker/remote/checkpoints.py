@@ -208,16 +208,13 @@ class Checkpoints:
         if offsets is None:
             last = await read_checkpoint(self._ownership.store, previous.number)
             topic_ids = {topic.name: topic.topic_id for topic in last.topics}
-            offsets = {
-                group_id: [(one.topic, one.partition, one.offset, one.metadata) for one in committed]
-                for group_id, committed in last.groups.items()
-            }
+            offsets = {group_id: list(committed) for group_id, committed in last.groups.items()}
         answered = await self._store_tails()
         token = await announce(context, previous.number + 1)
         image = context.image
         same = {name for name, topic_id in topic_ids.items() if image.topic_ids.get(name) == topic_id}
         offsets = dict(
-            await collect((group, [one for one in all_ if one[0] in same]) for group, all_ in offsets.items())
+            await collect((group, [one for one in all_ if one.topic in same]) for group, all_ in offsets.items())
         )
         checkpoint = await self._checkpoint_of(image, offsets, answered, number=previous.number + 1, token=token)
         await publish(context, self._ownership, checkpoint, is_new_store=False)

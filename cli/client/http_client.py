@@ -5,6 +5,7 @@ the command ends and says that the outcome is unknown. No wait is longer than th
 server that it is for.
 """
 
+import contextlib
 import http.client
 import json
 import os
@@ -229,6 +230,12 @@ class HttpClient:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    def stop_waiting(self) -> None:
+        """Let the server end a long poll, from a signal handler or a thread; an answer on its way still arrives."""
+        if (connection := self._connection) is not None and (connected := connection.sock) is not None:
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(connected, socket.SHUT_WR)  # that of a TLS socket would end its decryption
 
     def _attempt(self, request: Request, deadline: float) -> Answer:
         """Send the request to one server after another, until one answers."""

@@ -4,7 +4,7 @@ Whatever the cluster has of these stays, and access control only gets stricter. 
 `present` is the cluster's own state before the restore.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -138,20 +138,10 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
 
     def commit(own: HttpClient, group: tuple[str, tuple[GroupOffset, ...]]) -> None:
         group_id, committed = group
-        offsets = [
-            {
-                "topic_name": one.topic,
-                "partition_id": one.partition,
-                "offset": min(one.offset, end),
-                "metadata": one.metadata,
-            }
-            for one in committed
-            if one.offset >= 0 and (end := ends.get((one.topic, one.partition))) is not None
-        ]
+        kept = [(one, end) for one in committed if (end := ends.get((one.topic, one.partition))) is not None]
         try:
-            for some in runs(offsets, ENTRIES_AT_ONCE):
-                path = f"{CLUSTER}/consumer-groups/{segment(group_id)}/offsets:commit"
-                own.send("POST", path, {"offsets": some}, repeatable=True, patient=True)
+            for path, document in (*_commits(segment(group_id), kept), *_queue_restores(segment(group_id), kept)):
+                own.send("POST", path, document, repeatable=True, patient=True)
         except RequestFailure as failure:
             if failure.status not in {400, 404, 409, 413}:
                 raise
@@ -159,3 +149,45 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
 
     await in_threads(client, checkpoint.groups.items(), commit)
     return sorted(problems)
+
+
+def _commits(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+    """Paths and bodies; `kept` has the end of each partition's copy."""
+    offsets = [
+        {
+            "topic_name": one.topic,
+            "partition_id": one.partition,
+            "offset": min(one.offset, end),
+            "metadata": one.metadata,
+        }
+        for one, end in kept
+        if one.offset >= 0 and one.queue is None
+    ]
+    for some in runs(offsets, ENTRIES_AT_ONCE):
+        yield f"{CLUSTER}/consumer-groups/{group}/offsets:commit", {"offsets": some}
+
+
+def _queue_restores(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+    """As `_commits`, for a share group."""
+    partitions: list[dict[str, Any]] = []
+    entries_count = 0
+    for index, (one, end) in enumerate(kept):
+        if (queue := one.queue) is None:
+            return
+        partition = msgspec.structs.asdict(queue) | {
+            "topic_name": one.topic,
+            "partition_id": one.partition,
+            "next_offset": min(queue.next_offset, end),
+            "unfinished": [
+                msgspec.structs.asdict(jobs) | {"count": min(jobs.count, end - jobs.first_offset)}
+                for jobs in queue.unfinished
+                if jobs.first_offset < end
+            ],
+        }
+        del partition["has_presets"]
+        partitions.append(partition)
+        entries_count += 1 + len(queue.unfinished)
+        if entries_count >= ENTRIES_AT_ONCE or index == len(kept) - 1:
+            document = {"partitions": partitions, "has_presets": queue.has_presets}
+            yield f"{CLUSTER}/share-groups/{group}/offsets:restore", document
+            partitions, entries_count = [], 0

@@ -28,12 +28,15 @@ class GroupLag(NamedTuple):
     """Of the last 30 s; None after one reading."""
     behind_most: tuple[str, int] | None
     """The partition with the largest lag."""
+    queue: Mapping[str, Any] | None
+    """The jobs of a share group by state."""
 
 
 class _Summary(NamedTuple):
     at_s: float
     lag: int
     behind_most: tuple[str, int] | None
+    queue: Mapping[str, Any] | None = None
 
 
 class GroupLags:
@@ -67,7 +70,8 @@ class GroupLags:
         self._asked_s[name] = now_s
         if found["max_lag"] is None:
             return
-        known.append(_Summary(now_s, found["total_lag"], (found["max_lag_topic_name"], found["max_lag_partition_id"])))
+        behind_most = found["max_lag_topic_name"], found["max_lag_partition_id"]
+        known.append(_Summary(now_s, found["total_lag"], behind_most, found.get("queue")))
         while known[0].at_s < now_s - WINDOW_S and len(known) > 2:
             known.popleft()
 
@@ -94,4 +98,5 @@ def _group_lag(facts: Mapping[str, Any], known: Sequence[_Summary]) -> GroupLag:
         known[-1].lag if known else None,
         _growth_per_s([*known]),
         known[-1].behind_most if known and known[-1].lag else None,
+        known[-1].queue if known else None,
     )

@@ -12,7 +12,7 @@ import click
 
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import fit, printable, width_of
-from cli.terminal.rendering import count, size
+from cli.terminal.rendering import age, count, size
 
 Row = Mapping[str, Any]
 ROWS_MAX: Final = 20
@@ -88,6 +88,14 @@ GROUPS: Final = (
     _Column("MOST OF IT IN", _behind_most, to_right=False),
     _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
+QUEUES: Final = (
+    _Column("QUEUE", lambda row: row["consumer_group_id"], to_right=False),
+    _Column("WAITING", _number("waiting_count")),
+    _Column("ACQUIRED", _number("acquired_count")),
+    _Column("DELAYED", _number("delayed_count")),
+    _Column("DEAD", _number("dead_count")),
+    _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
+)
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 
 
@@ -98,11 +106,13 @@ def lines(report: Row, *, space: Space | None = None, order: str = "traffic") ->
     topics = sorted(
         (row for row in report["topics"] if row["records_in_per_s"] or row["bytes_out_per_s"]), key=ORDERS[order]
     )
+    queues = [{**row, **row["queue"]} for row in report["groups"] if "queue" in row]
     tables = [
         (definition, rows, rows_count)
         for definition, rows, rows_count in (
             (NODES, report["nodes"], len(report["nodes"])),
             (GROUPS, report["groups"], report["groups_count"]),
+            (QUEUES, queues, len(queues)),
             (TOPICS, topics, len(topics)),
         )
         if rows

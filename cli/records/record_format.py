@@ -49,6 +49,10 @@ class ConsumedRecords:
     def __len__(self) -> int:
         return len(self.offsets)
 
+    def record(self, index: int) -> ConsumedRecord:
+        fields = self.offsets[index], self.timestamps_ms[index], self.keys[index], self.values[index]
+        return ConsumedRecord(self.topic, self.partition, *fields, tuple(self.headers[index]))
+
     def __getitem__(self, part: slice) -> "ConsumedRecords":
         if part.indices(len(self)) == (0, len(self), 1):
             return self
@@ -146,7 +150,7 @@ def json_document(record: ConsumedRecord) -> bytes:
         "timestamp": record.timestamp_ms,
         "key": json_value(record.key),
         "value": json_value(record.value),
-        "headers": _json_headers(record.headers),
+        "headers": json_headers(record.headers),
     }
     return json_text(document).encode()
 
@@ -155,7 +159,7 @@ def json_documents(records: ConsumedRecords, separator: str) -> bytes:
     """The `json_document` of each record, with the separator between them."""
     place = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
     form = place.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
-    headers = map(json_text, map(_json_headers, records.headers)) if any(records.headers) else repeat("[]")
+    headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
     keys, values = _json_texts(records.keys), _json_texts(records.values)
     documents = map(form.__mod__, zip(records.offsets, records.timestamps_ms, keys, values, headers, strict=False))
     return escape_late_controls(separator.join(documents)).encode()
@@ -170,7 +174,8 @@ def _json_texts(contents: Contents) -> list[str]:
         return [json_text(json_value(content)) for content in contents]
 
 
-def _json_headers(headers: Headers) -> list[dict[str, Any]]:
+def json_headers(headers: Headers) -> list[dict[str, Any]]:
+    """The headers as a `json_document` has them."""
     return [{"name": name, "value": json_value(value)} for name, value in headers]
 
 

@@ -164,6 +164,15 @@ def nodes_text(node_ids: Sequence[int], *, verb: bool = True) -> str:
     return f"nodes {', '.join(most)} and {last}{' are' if verb else ''}"
 
 
+def age(milliseconds: int | None) -> str:
+    """`4s`, `12m`, `3h`, `9d`; `-` for None."""
+    if milliseconds is None:
+        return "-"
+    units = ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000)
+    unit, length_ms = next((one for one in units if milliseconds >= 2 * one[1]), ("s", 1000))
+    return f"{milliseconds // length_ms}{unit}"
+
+
 def size(number_bytes: float) -> str:
     """A number of bytes with its unit: `812 B`, `1.2 MB`."""
     for unit in ("B", "kB", "MB", "GB"):

@@ -4,7 +4,7 @@ Pure. Raises RefusedError for unknown names, invalid values, a name given twice,
 that is no list. Invariant: the values in a command are valid and in canonical form.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -17,10 +17,10 @@ from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicC
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.deciding.stored_topics import check_new_configs
-from metadata.image import Image
+from metadata.image import OPERATIONS_METADATA_VERSION, Image
 from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
-from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, ConfigType
+from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, TAKES_DEAD_LETTERS, ConfigType
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -44,6 +44,7 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
     topic = find_topic_by_name(context.image, request.name)
     defaults = context.topic_defaults
     changes = topic_config_changes(request.changes, lambda name: topic_configs.in_force(name, topic.configs, defaults))
+    check_topic_settings(context.image, changes.to_set.keys() - {MIRROR_SOURCE})  # which is refused below
     if request.replaces:
         # The cluster may have written this setting itself, and a tool that does not know it must not end the copy.
         names = (name for name in topic.configs if name != STORAGE_ENABLE or name in changes.to_delete)
@@ -119,6 +120,13 @@ def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> Alte
     )
     check_command(image, command)
     return Done(index=image.applied_index) if request.validate_only or changes.after(configs) == configs else command
+
+
+def check_topic_settings(image: Image, names: Collection[str]) -> None:
+    """Refuse a topic's setting that some node of the cluster might not know."""
+    for name in (MIRROR_SOURCE, TAKES_DEAD_LETTERS):
+        if name in names:
+            check_setting(image, name, OPERATIONS_METADATA_VERSION)
 
 
 def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[str], str]) -> ConfigChanges:

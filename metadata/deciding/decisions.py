@@ -33,6 +33,7 @@ from metadata.deciding.config_changes import (
     alter_broker_configs,
     alter_group_configs,
     alter_topic_configs,
+    check_topic_settings,
     topic_config_changes,
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
@@ -43,7 +44,7 @@ from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread
 from metadata.deciding.stored_topics import new_topic_configs
-from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
+from metadata.image import Image, Topic
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,
@@ -68,7 +69,7 @@ from metadata.requests import (
     UnregisterBrokerRequest,
 )
 from metadata.topic_names import check_name, check_name_is_free, check_not_internal
-from metadata.versions import check_setting, decide_transaction_version, decide_version
+from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
 USE_DEFAULT: Final = -1
@@ -132,8 +133,7 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     check_name_is_free(context.image, request.name)
     defaults = context.topic_defaults
     set_configs = topic_config_changes(request.configs, lambda name: topic_configs.in_force(name, {}, defaults)).to_set
-    if topic_configs.MIRROR_SOURCE in set_configs:
-        check_setting(context.image, topic_configs.MIRROR_SOURCE, OPERATIONS_METADATA_VERSION)
+    check_topic_settings(context.image, set_configs)
     if request.replicas_assignments is None:
         assignments = _place_replicas(request, context)
     else:

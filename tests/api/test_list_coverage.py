@@ -13,6 +13,7 @@ ANSWERED_IN_STEPS = """
     /consumer-groups /consumer-groups/{group}/consumers /consumer-groups/{group}/consumers/{consumer}/assignments
     /consumer-groups/{group}/lags /consumer-groups/{group}/offsets /consumer-groups/{group}/offsets:commit
     /consumer-groups/{group}/offsets:reset /consumer-groups/{group}/offsets:delete
+    /share-groups /share-groups/{group} /share-groups/{group}/offsets:reset
 """
 ANSWERED_UP_TO_A_LIMIT = """
     /records:batch /topics/{topic}/records:batch /topics/{topic}/records /topics/{topic}/records:stream
@@ -24,9 +25,10 @@ ANSWERED_UP_TO_A_LIMIT = """
     /consumer-lags /remote-storage/checkpoints /remote-storage:adopt
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
+    /share-groups/{group}/records:acquire /share-groups/{group}/records:acknowledge
 """
 SHORT_ANSWERS = """
-    /users:restore
+    /users:restore /share-groups/{group}/offsets:restore
     / /v3/clusters /readyz /quorum /metadata-version /console/{path:.+} /topics/{topic} /topics/{topic}/rates
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment

@@ -138,7 +138,7 @@ def test_every_topic_setting_has_a_key_for_the_broker():
     for name, key in KEYS.items():
         by_topic_key.setdefault(key.topic_key, []).append(name)
     for name, config in TOPIC_CONFIGS.items():
-        if config.has_effect and name not in {"mirror.source", *OF_TOPICS_ONLY}:
+        if config.has_effect and name not in {"mirror.source", "errors.deadletterqueue.group.enable", *OF_TOPICS_ONLY}:
             assert config.broker_key in by_topic_key.get(name, []), name
 
 

@@ -14,6 +14,7 @@ from wire.messages.alter_client_quotas import ALTER_CLIENT_QUOTAS
 from wire.messages.alter_configs import ALTER_CONFIGS
 from wire.messages.alter_partition_reassignments import ALTER_PARTITION_REASSIGNMENTS
 from wire.messages.alter_replica_log_dirs import ALTER_REPLICA_LOG_DIRS
+from wire.messages.alter_share_group_offsets import ALTER_SHARE_GROUP_OFFSETS
 from wire.messages.alter_user_scram_credentials import ALTER_USER_SCRAM_CREDENTIALS
 from wire.messages.api import Api, ApiKey
 from wire.messages.api_versions import API_VERSIONS
@@ -25,6 +26,7 @@ from wire.messages.create_topics import CREATE_TOPICS
 from wire.messages.delete_acls import DELETE_ACLS
 from wire.messages.delete_groups import DELETE_GROUPS
 from wire.messages.delete_records import DELETE_RECORDS
+from wire.messages.delete_share_group_offsets import DELETE_SHARE_GROUP_OFFSETS
 from wire.messages.delete_topics import DELETE_TOPICS
 from wire.messages.describe_acls import DESCRIBE_ACLS
 from wire.messages.describe_client_quotas import DESCRIBE_CLIENT_QUOTAS
@@ -34,6 +36,7 @@ from wire.messages.describe_groups import DESCRIBE_GROUPS
 from wire.messages.describe_log_dirs import DESCRIBE_LOG_DIRS
 from wire.messages.describe_producers import DESCRIBE_PRODUCERS
 from wire.messages.describe_quorum import DESCRIBE_QUORUM
+from wire.messages.describe_share_group_offsets import DESCRIBE_SHARE_GROUP_OFFSETS
 from wire.messages.describe_topic_partitions import DESCRIBE_TOPIC_PARTITIONS
 from wire.messages.describe_transactions import DESCRIBE_TRANSACTIONS
 from wire.messages.describe_user_scram_credentials import DESCRIBE_USER_SCRAM_CREDENTIALS
@@ -59,6 +62,10 @@ from wire.messages.offset_for_leader_epoch import OFFSET_FOR_LEADER_EPOCH
 from wire.messages.produce import PRODUCE
 from wire.messages.sasl_authenticate import SASL_AUTHENTICATE
 from wire.messages.sasl_handshake import SASL_HANDSHAKE
+from wire.messages.share_acknowledge import SHARE_ACKNOWLEDGE
+from wire.messages.share_fetch import SHARE_FETCH
+from wire.messages.share_group_describe import SHARE_GROUP_DESCRIBE
+from wire.messages.share_group_heartbeat import SHARE_GROUP_HEARTBEAT
 from wire.messages.sync_group import SYNC_GROUP
 from wire.messages.txn_offset_commit import TXN_OFFSET_COMMIT
 from wire.messages.unregister_broker import UNREGISTER_BROKER
@@ -74,6 +81,7 @@ _ALL: Final = (
     ALTER_CONFIGS,
     ALTER_PARTITION_REASSIGNMENTS,
     ALTER_REPLICA_LOG_DIRS,
+    ALTER_SHARE_GROUP_OFFSETS,
     ALTER_USER_SCRAM_CREDENTIALS,
     API_VERSIONS,
     CONSUMER_GROUP_DESCRIBE,
@@ -84,6 +92,7 @@ _ALL: Final = (
     DELETE_ACLS,
     DELETE_GROUPS,
     DELETE_RECORDS,
+    DELETE_SHARE_GROUP_OFFSETS,
     DELETE_TOPICS,
     DESCRIBE_ACLS,
     DESCRIBE_CLIENT_QUOTAS,
@@ -93,6 +102,7 @@ _ALL: Final = (
     DESCRIBE_LOG_DIRS,
     DESCRIBE_PRODUCERS,
     DESCRIBE_QUORUM,
+    DESCRIBE_SHARE_GROUP_OFFSETS,
     DESCRIBE_TOPIC_PARTITIONS,
     DESCRIBE_TRANSACTIONS,
     DESCRIBE_USER_SCRAM_CREDENTIALS,
@@ -118,6 +128,10 @@ _ALL: Final = (
     PRODUCE,
     SASL_AUTHENTICATE,
     SASL_HANDSHAKE,
+    SHARE_ACKNOWLEDGE,
+    SHARE_FETCH,
+    SHARE_GROUP_DESCRIBE,
+    SHARE_GROUP_HEARTBEAT,
     SYNC_GROUP,
     TXN_OFFSET_COMMIT,
     UNREGISTER_BROKER,

@@ -15,6 +15,8 @@ class Place(Enum):
     """In the body or the query: the handler calls `Rights.check` before it looks them up."""
     OFFSETS = auto()
     """In the `offsets` that a body may have: the handler calls `Rights.check_offsets`."""
+    CREATED = auto()
+    """The request may create one on its way: the handler calls `Rights.check_creation` then."""
     ANSWER = auto()
     """The request names none: the handler leaves out what `Rights.may_see` hides."""
     ANY = auto()

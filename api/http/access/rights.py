@@ -74,7 +74,7 @@ class Rights:
 
         `are_named`: False if the client did not name them, and must not learn the names from the refusal.
         """
-        elsewhere = (Place.PATH, Place.OFFSETS)
+        elsewhere = (Place.PATH, Place.OFFSETS, Place.CREATED)
         needs = [need for need in self._needs if need.place not in elsewhere and need.resource_type is resource_type]
         assert needs, f"the route declares no need for a {resource_type.name} that its body names"
         for name in dict.fromkeys(names):
@@ -89,6 +89,11 @@ class Rights:
         for need in needs:
             for name in names[need.resource_type]:
                 self._require(need, name)
+
+    def check_creation(self, name: str) -> None:
+        """Refuse a request that must create this resource, unless the client may."""
+        (need,) = (need for need in self._needs if need.place is Place.CREATED)
+        self._require(need, name)
 
     def may_see(self, resource_type: ResourceType, name: str) -> bool:
         """Whether an answer may contain this resource."""

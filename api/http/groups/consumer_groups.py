@@ -12,7 +12,7 @@ from api.http.groups.group_resources import (
 )
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, PARTITION_NOT_FOUND, ApiError
-from api.http.protocol.group_errors import coordinator_error, group_not_found
+from api.http.protocol.group_errors import coordinator_error, group_not_found, share_errors
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.coordinating import GroupRequest, at_coordinator
@@ -132,8 +132,16 @@ async def delete_group(request: web.Request) -> web.StreamResponse:
 
 
 async def _delete(received: GroupRequest) -> web.Response:
+    if received.context.node.groups.is_share_group(received.group_id):
+        return await delete_share_group(received)
     members_count = len(find_group(received).members)
     code = await result_of(received.context.node.groups.delete_group(received.group_id, REQUESTER.get()))
     if code is not ErrorCode.NONE:
         raise coordinator_error(code, received.group_id, members_count=members_count)
+    return no_content()
+
+
+async def delete_share_group(received: GroupRequest) -> web.Response:
+    with share_errors(received.group_id):
+        await received.context.node.shares.directory.delete(received.group_id, REQUESTER.get())
     return no_content()

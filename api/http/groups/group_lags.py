@@ -2,17 +2,20 @@
 
 Lag is the number of readable offsets after the committed one, at least 0; null if nothing is committed or the leader
 does not answer. Covers partitions with a committed offset and those that a member reads, except of deleted topics.
+The lag of a share group is the number of its unfinished records.
 """
 
 from collections.abc import Iterable
 from itertools import starmap
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from aiohttp import web
+from msgspec import UNSET, UnsetType
 
 from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import consumer_path, group_path
+from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX, parse_integer
@@ -21,10 +24,13 @@ from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
-from broker.groups.group import Group, GroupMember
+from broker.groups.group import Group, GroupMember, GroupType
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
+
+if TYPE_CHECKING:
+    from broker.shares.directory import PartitionView
 
 
 class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
@@ -68,6 +74,8 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     partitions_count: int
     unknown_count: int
     """Partitions without a committed offset, or whose leader does not answer."""
+    queue: QueueCounts | UnsetType = UNSET
+    """The jobs of a share group."""
 
 
 class Lag(NamedTuple):
@@ -76,15 +84,26 @@ class Lag(NamedTuple):
     committed: CommittedOffset | None
     log_start_offset: int | None
     high_watermark: int | None
+    view: "PartitionView | None" = None
+    """Of a share group, whose `committed` is its first unfinished offset."""
 
     @property
     def lag(self) -> int | None:
+        if self.view is not None:
+            return None if self.view.progress is None else self.view.progress.lag
         if self.committed is None or self.high_watermark is None:
             return None
         return max(0, self.high_watermark - self.committed.offset)
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
+    if group.type is GroupType.SHARE:
+        views = await visible_views(context, group.group_id)
+        return [
+            Lag(one.named, None, CommittedOffset(one.start_offset), None, one.end_offset, one)
+            for one in views
+            if one.is_started and only in (None, one.named)
+        ]
     readers: dict[TopicPartition, GroupMember] = {}
     pace = Pace()
     for member in list(group.members):
@@ -205,4 +224,6 @@ async def _summary(received: GroupRequest) -> web.Response:
         partitions_count=len(found),
         unknown_count=len(found) - len(known),
     )
+    if group.type is GroupType.SHARE:
+        summary.queue = counts_of([one.view for one in found if one.view], received.context.node.clock.wall_ms())
     return json_reply(summary)

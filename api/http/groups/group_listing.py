@@ -7,7 +7,7 @@ answer.
 
 import asyncio
 from operator import attrgetter
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -24,7 +24,7 @@ from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, is_forwarded
 from api.http.routing.resources import Links, next_path
-from broker.groups.group import GroupState
+from broker.groups.group import GroupState, GroupType
 from broker.groups.host import OFFSETS_TOPIC
 from broker.steps import collect, keep, sort
 from metadata.access.acls import ResourceType
@@ -36,6 +36,8 @@ from wire.errors import RefusedError
 class GroupQuery(Query):
     state: str | None = None
     """Only groups in this state, such as `stable` or `PREPARING_REBALANCE`."""
+    type: Literal["classic", "consumer", "share"] | None = None
+    """Only groups of this type."""
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_INT32)] | None = None
     """Answer in pages of so many groups; `metadata.next` is the address of the next one. Without it: all groups."""
     after: str | None = None
@@ -56,21 +58,37 @@ async def list_groups(request: web.Request) -> web.StreamResponse:
     query = query_of(request, GroupQuery)
     if is_forwarded(request):
         return await list_reply(request, {"data": []}, await _local_groups(context, query))
-    page = await _select(await _list_with_retries(context, query), query)
-    following = None
-    if query.limit is not None and len(page) > query.limit:
-        page.pop()
-        following = next_path(PATH, request, page[-1].consumer_group_id)
+    page, following = await list_facts(request, PATH)
     links = Links(request)
     data = (group_resource(links, facts) for facts in page)
     return await links.reply(ConsumerGroupDataList, PATH, data, following=following)
+
+
+async def list_facts(
+    request: web.Request, path: str, only: GroupType | None = None
+) -> tuple[list[GroupFacts], str | None]:
+    """Return the page of groups that the request asks for, and the path of the next one."""
+    context, query = context_of(request), query_of(request, GroupQuery)
+    check_cluster(context, request)
+    if only is not None:
+        query = msgspec.structs.replace(query, type=only.value)
+    page = await _select(await _list_with_retries(context, query), query)
+    if query.limit is None or len(page) <= query.limit:
+        return page, None
+    page.pop()
+    return page, next_path(path, request, page[-1].consumer_group_id)
 
 
 async def _select(groups: list[GroupFacts], query: GroupQuery) -> list[GroupFacts]:
     """Return the groups that the query asks for, by name, and one more if there is a next page."""
     state, after = None if query.state is None else _state(query.state), query.after
     wanted = await keep(
-        lambda one: (state is None or one.state == state) and (after is None or one.consumer_group_id > after), groups
+        lambda one: (
+            state in (None, one.state)
+            and query.type in (None, one.type)
+            and (after is None or one.consumer_group_id > after)
+        ),
+        groups,
     )
     return (await sort(wanted, key=attrgetter("consumer_group_id")))[: query.limit and query.limit + 1]
 

@@ -18,9 +18,9 @@ from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import group_path
 from api.http.protocol.answers import Listing, Resource
-from api.http.protocol.errors import bad_request, topic_not_found
+from api.http.protocol.errors import ApiError, bad_request, topic_not_found
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
-from api.http.protocol.group_errors import coordinator_error, group_not_empty
+from api.http.protocol.group_errors import OTHER_PROTOCOL, coordinator_error, group_not_empty, share_errors
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
@@ -29,14 +29,16 @@ from api.http.routing.paths import check_partition
 from api.http.routing.resources import Links
 from api.http.topics.partitions import offsets_at_leader
 from broker.access.audit import REQUESTER
-from broker.groups.group import GroupState
+from broker.groups.group import GroupState, GroupType
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
+from broker.groups.share.state import SharedPartition
 from broker.now_or_later import result_of
 from broker.steps import Pace, collect, gather, sort
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
+from metadata.versions import check_groups
 from wire.errors import ErrorCode
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
@@ -171,6 +173,8 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
     """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
     await asyncio.sleep(0)  # the coordinator takes all offsets in one step
+    if received.context.node.groups.is_share_group(received.group_id):
+        raise ApiError(409, OTHER_PROTOCOL, "a share group has no committed offsets: move it with offsets:reset")
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
     refused = first_error(await result_of(received.context.node.groups.set_offsets(to_commit, REQUESTER.get())))
     if refused is not ErrorCode.NONE:
@@ -219,21 +223,24 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
 
 
 async def post_reset(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _reset, makes_topic=True)
+    return await at_coordinator(request, reset_offsets, makes_topic=True)
 
 
-async def _reset(received: GroupRequest) -> web.StreamResponse:
+async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> web.StreamResponse:
+    """`is_share`: the group is a share group, or is to become one."""
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
-    targets = await _targets(received, wanted)
     group = received.context.node.groups.group(received.group_id)
+    is_share = is_share or (group is not None and group.type is GroupType.SHARE)
+    committed = {} if group is None else await _share_offsets(received) if is_share else dict(group.offsets)
+    targets = await _targets(received, wanted, committed)
     if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
         raise group_not_empty(received.group_id, len(group.members))  # before leaders are asked; the commit checks too
-    committed = {} if group is None else dict(group.offsets)
     moves = await _moves(received.context, wanted, targets, committed)
-    offsets = {one: CommittedOffset(offset) for one, offset in moves.items()}
-    if offsets and not wanted.dry_run:
-        await commit(received, offsets)
+    if moves and not wanted.dry_run and is_share:
+        await _reset_share_group(received, moves)
+    elif moves and not wanted.dry_run:
+        await commit(received, {one: CommittedOffset(offset) for one, offset in moves.items()})
     links = Links(received.request)
 
     def resource(one: TopicPartition, new: int) -> ResetOffsetData:
@@ -246,6 +253,22 @@ async def _reset(received: GroupRequest) -> web.StreamResponse:
     return await list_reply(received.request, answer, starmap(resource, moves.items()))
 
 
+async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, CommittedOffset]:
+    """The first unfinished offsets of a share group."""
+    with share_errors(received.group_id, creates=True):
+        views = await received.context.node.shares.directory.inspect(received.group_id)
+    return {one.named: CommittedOffset(one.start_offset) for one in views if one.is_started}
+
+
+async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartition, int]) -> None:
+    context = received.context
+    check_groups(context.node.image, "a share group")
+    topic_ids = {name: topic_by_name(context, name).topic_id for name in {one.topic for one in moves}}
+    offsets = {SharedPartition(topic_ids[one.topic], one.partition): offset for one, offset in moves.items()}
+    with share_errors(received.group_id, creates=True):
+        await context.node.shares.directory.reset(received.group_id, offsets, REQUESTER.get())
+
+
 def _check_one_way(wanted: GroupOffsetReset) -> None:
     ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift)
     if sum(way is not None for way in ways) != 1:
@@ -256,7 +279,9 @@ def _check_one_way(wanted: GroupOffsetReset) -> None:
         )
 
 
-async def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[TopicPartition]:
+async def _targets(
+    received: GroupRequest, wanted: GroupOffsetReset, committed: Iterable[TopicPartition]
+) -> list[TopicPartition]:
     context = received.context
     if wanted.partitions is not None:
         found = await collect(
@@ -267,8 +292,9 @@ async def _targets(received: GroupRequest, wanted: GroupOffsetReset) -> list[Top
         _check_reset_count(sum(len(topic.partitions) for topic in topics))
         found = [TopicPartition(topic.name, index) for topic in topics for index in range(len(topic.partitions))]
     else:
+        find_group(received)
         image = context.node.image
-        found = [one for one, _ in find_group(received).offsets if image.topic(one.topic) is not None]
+        found = [one for one in committed if image.topic(one.topic) is not None]
         client_rights().check(ResourceType.TOPIC, [one.topic for one in found], are_named=False)
     _check_reset_count(len(found))
     return await sort(set(found))

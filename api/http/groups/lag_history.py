@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
     from api.http.topics.partition_states import States
     from broker.groups.group import Group
+    from broker.shares.directory import PartitionView
 
 PERIOD_MS: Final = 30_000
 SERIES_MAX: Final = 2_000
@@ -48,6 +49,8 @@ class Progress(NamedTuple):
     """The committed offsets, by partition."""
     member_ids: set[str]
     """The members that read the topic now."""
+    queue_lag: int | None = None
+    """That of a share group, which has no offsets, as its coordinator has last seen it."""
 
 
 class LagHistory:
@@ -102,8 +105,11 @@ async def progress_of(
 ) -> dict[GroupTopic, Progress]:
     """Return the progress on each existing, wanted topic that a group has committed offsets for or reads now."""
     image, pace, found = context.node.image, Pace(), dict[GroupTopic, Progress]()
+    directory = context.node.shares.running_directory
+    watched = {} if directory is None else {group.group_id: views for _, group, views in directory.watched}
     for group in groups:
-        readers: dict[str, set[str]] = {name: set() for name in group.offsets.by_topic}
+        queue_lags = _queue_lags(watched.get(group.group_id, ()))
+        readers: dict[str, set[str]] = {name: set() for name in (*group.offsets.by_topic, *queue_lags)}
         for member in list(group.members):
             for assigned in group.assignment_of(member.member_id):
                 readers.setdefault(assigned.topic, set()).add(member.member_id)
@@ -112,9 +118,18 @@ async def progress_of(
             if (topic := image.topic(name)) is not None and is_wanted(name):
                 committed = group.offsets.by_topic.get(name, {})
                 offsets = {index: one.offset for index, one in committed.items() if index < len(topic.partitions)}
-                found[GroupTopic(group.group_id, name)] = Progress(group, offsets, member_ids)
+                found[GroupTopic(group.group_id, name)] = Progress(group, offsets, member_ids, queue_lags.get(name))
             await pace.pause_if_due()
     return found
+
+
+def _queue_lags(views: Iterable[PartitionView]) -> dict[str, int | None]:
+    """By topic; None if a leader has not answered."""
+    lags: dict[str, int | None] = {}
+    for view in views:
+        lag = lags.get(view.state.topic_name, 0)
+        lags[view.state.topic_name] = None if lag is None or view.progress is None else lag + view.progress.lag
+    return lags
 
 
 async def read_lags(context: Context, progress: Mapping[GroupTopic, Progress]) -> dict[GroupTopic, int | None]:
@@ -131,17 +146,17 @@ async def read_lags(context: Context, progress: Mapping[GroupTopic, Progress]) -
         partitions = [TopicPartition(topic, index) for topic in topics for index in by_topic[topic]]
         states |= await states_of(context, partitions, as_node=True)
         await pace.pause_if_due()
-    return dict(await pace.collect((key, _lag(key.topic, one.offsets, states)) for key, one in progress.items()))
+    return dict(await pace.collect((key, _lag(key.topic, one, states)) for key, one in progress.items()))
 
 
-def _lag(topic: str, offsets: Mapping[int, int], states: States) -> int | None:
+def _lag(topic: str, progress: Progress, states: States) -> int | None:
     total = 0
-    for partition, offset in offsets.items():
+    for partition, offset in progress.offsets.items():
         state = states.get((topic, partition))
         if state is None or state.high_watermark is None:
             return None
         total += max(0, state.high_watermark - max(0, offset))
-    return total if offsets else None
+    return total if progress.offsets else progress.queue_lag
 
 
 LAG_HISTORY: Final = web.AppKey("lag_history", LagHistory)

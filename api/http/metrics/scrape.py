@@ -13,6 +13,7 @@ from api.http.metrics.node_series import controller_families, node_families
 from api.http.metrics.partition_series import partition_families
 from api.http.metrics.quorum_series import quorum_families
 from api.http.metrics.request_series import request_families
+from api.http.metrics.share_series import share_families
 from api.http.metrics.store_series import store_families
 from api.http.metrics.transaction_series import transaction_families
 from api.http.protocol.in_flight import request_bytes
@@ -34,6 +35,7 @@ async def get_metrics(request: web.Request) -> web.StreamResponse:
     families = [
         *await partition_families(context.node, turns),
         *await request.app[GROUP_SERIES].families(turns),
+        *await share_families(context.node, turns),
         *await transaction_families(context.node, turns),
         *await store_families(context.node, turns),
         *await request_families(context.node, turns),

@@ -25,6 +25,7 @@ def _required(need: Need) -> str:
     resources = {
         Place.BODY: f"each {kind} that the request names",
         Place.OFFSETS: f"each {kind} in `offsets`",
+        Place.CREATED: f"a {kind} that the request creates",
         Place.ANY: f"any {kind}",
     }
     resource = resources.get(need.place, f"the {kind}")

@@ -7,6 +7,7 @@ from typing import Final
 
 TAGS: Final = {
     "Configs (v3)": r"/v3/.*configs",
+    "Share Group (v3)": r"/v3/.*/share-groups",
     "Records (v3)": r"/v3/.*/(records|batches|producers|schemas)",
     "Consumer Group (v3)": r"/v3/.*/consumer-(groups|lags)",
     "Transaction (v3)": r"/v3/.*transactions",

@@ -6,11 +6,17 @@ another coordinator becomes a `StaleRouteError`.
 
 from __future__ import annotations
 
-from typing import Final
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import RETRIABLE, TOO_LARGE, ApiError, Outcome, StaleRouteError, bad_request
-from wire.errors import ErrorCode
+from broker.errors import OutcomeUnknownError
+from wire.errors import ErrorCode, RefusedError
 
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+RECEIPT_INVALID: Final = 40004
 INSTANCE_NOT_FOUND: Final = 40403
 GROUP_NOT_FOUND: Final = 40405
 INSTANCE_EXISTS: Final = 40902
@@ -19,6 +25,8 @@ NOT_ASSIGNED: Final = 40904
 GROUP_NOT_EMPTY: Final = 40905
 OTHER_PROTOCOL: Final = 40906
 OFFSET_MOVED: Final = 40908
+LOCK_ENDED: Final = 40909
+NO_DEAD_LETTERS: Final = 40910
 CONSUMER_CONFIG: Final = 42204
 SHOWN_MAX: Final = 249
 
@@ -28,6 +36,25 @@ _NOT_HERE: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_L
 def group_not_found(group_id: str) -> ApiError:
     message = f"there is no group {group_id[:SHOWN_MAX]!r}: it has no members and no committed offsets; check its name"
     return ApiError(404, GROUP_NOT_FOUND, message)
+
+
+def share_group_not_found(group_id: str) -> ApiError:
+    return ApiError(404, GROUP_NOT_FOUND, f"there is no share group {group_id[:SHOWN_MAX]!r}")
+
+
+@contextmanager
+def share_errors(group_id: str, *, creates: bool = False) -> Iterator[None]:
+    """Translate the errors of `ShareDirectory`. `creates`: only a group of another type is "not found"."""
+    try:
+        yield
+    except (RefusedError, OutcomeUnknownError) as error:
+        if error.code is ErrorCode.NON_EMPTY_GROUP:
+            raise ApiError(409, GROUP_NOT_EMPTY, error.message) from None
+        if error.code is ErrorCode.GROUP_ID_NOT_FOUND:
+            raise ApiError(*((409, OTHER_PROTOCOL) if creates else (404, GROUP_NOT_FOUND)), error.message) from None
+        if error.code in _NOT_HERE or error.code is ErrorCode.COORDINATOR_NOT_AVAILABLE:
+            raise coordinator_error(error.code, group_id) from None
+        raise
 
 
 def group_not_empty(group_id: str, members_count: int) -> ApiError:

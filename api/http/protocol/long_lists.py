@@ -20,17 +20,18 @@ if TYPE_CHECKING:
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 """A smaller answer is sent at once, with its length."""
 CHUNK_BYTES: Final = 256 * 1024
-_EMPTY_LIST: Final = b'"data":[]'
 
 _encode: Final = msgspec.json.Encoder().encode
 
 
-async def list_reply(request: web.Request, envelope: object, items: Iterable[Any]) -> web.StreamResponse:
-    """Answer with `envelope`, whose empty list `data` gets the items; a generator makes them, and must not fail."""
-    before, found, after = _encode(envelope).partition(_EMPTY_LIST)
+async def list_reply(
+    request: web.Request, envelope: object, items: Iterable[Any], *, field: str = "data"
+) -> web.StreamResponse:
+    """Answer with `envelope`, whose empty list `field` gets the items; a generator makes them, and must not fail."""
+    before, found, after = _encode(envelope).partition(b'"%b":[]' % field.encode())
     assert found, envelope
     rest, pace = iter(items), Pace()
-    body = bytearray(before + _EMPTY_LIST[:-1])
+    body = bytearray(before + found[:-1])
     if await _fill(body, rest, WHOLE_BYTES_MAX, pace):
         return body_reply(b"".join((body.removesuffix(b","), b"]", after)))
     answer = web.StreamResponse(headers={"Content-Type": JSON, "Vary": "Accept-Encoding"})

@@ -6,6 +6,7 @@ CLUSTER: Final = "/v3/clusters/{cluster_id}"
 TOPIC: Final = CLUSTER + "/topics/{topic}"
 PARTITION: Final = TOPIC + "/partitions/{partition}"
 GROUP: Final = CLUSTER + "/consumer-groups/{group}"
+SHARE_GROUP: Final = CLUSTER + "/share-groups/{group}"
 INSTANCE: Final = "/consumers/{group}/instances/{instance}"
 
 
@@ -23,7 +24,7 @@ PATH_PARTS: Final = {
     "schema_id": PathPart("The id in bytes 2 to 5 of a key or value that begins with 0.", 42, is_text=False),
     "config": PathPart("The setting's name.", "retention.ms"),
     "user": PathPart("The user's name.", "alice"),
-    "group": PathPart("The consumer group's name.", "billing"),
+    "group": PathPart("The group's name.", "billing"),
     "consumer": PathPart("The member's id, as the list of consumers has it.", "billing-1"),
     "transactional_id": PathPart("The producer's `transactional.id`.", "billing-1"),
     "instance": PathPart("The consumer instance's name.", "one"),

@@ -71,6 +71,15 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
     """Return the topic in the path; waits a moment for one that another node has just created."""
     check_cluster(context, request)
     name = request.match_info["topic"]
+    topic = context.node.image.topic(name) or await topic_by_name_soon(context, name)
+    wanted = request.headers.get(TOPIC_ID)
+    if wanted is not None and _topic_id(wanted) != topic.topic_id:
+        raise StaleRouteError(503, RETRIABLE, f"topic {name!r} has another id here: it was deleted and created again")
+    return topic
+
+
+async def topic_by_name_soon(context: Context, name: str) -> Topic:
+    """As `find_topic`, for a name in the body."""
     topic = context.node.image.topic(name)
     give_up = 0.0
     while topic is None:
@@ -81,9 +90,6 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
             raise topic_not_found(name)
         await asyncio.sleep(WAIT_S)
         topic = context.node.image.topic(name)
-    wanted = request.headers.get(TOPIC_ID)
-    if wanted is not None and _topic_id(wanted) != topic.topic_id:
-        raise StaleRouteError(503, RETRIABLE, f"topic {name!r} has another id here: it was deleted and created again")
     return topic
 
 

@@ -4,9 +4,12 @@
 """
 
 import asyncio
+from contextlib import suppress
 
 from api.kafka.context import Caller
+from broker.errors import OutcomeUnknownError
 from broker.now_or_later import result_of
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from wire.messages.headers import RequestHeader
 
@@ -21,5 +24,13 @@ async def _delete_all(caller: Caller, group_ids: list[str]) -> DeleteGroupsRespo
 
 
 async def _delete(caller: Caller, group_id: str) -> DeletableGroupResult:
-    answer = caller.listener.context.node.groups.delete_group(group_id, caller.identity)
-    return DeletableGroupResult(group_id, await result_of(answer))
+    node, is_share_group = caller.listener.context.node, False
+    with suppress(RefusedError):  # `delete_group` refuses too, and logs it
+        is_share_group = node.groups.is_share_group(group_id)
+    if not is_share_group:
+        return DeletableGroupResult(group_id, await result_of(node.groups.delete_group(group_id, caller.identity)))
+    try:
+        await node.shares.directory.delete(group_id, caller.identity)
+    except (RefusedError, OutcomeUnknownError) as error:
+        return DeletableGroupResult(group_id, error.code)
+    return DeletableGroupResult(group_id, ErrorCode.NONE)

@@ -9,7 +9,7 @@ from typing import Final
 
 from api.kafka.context import Caller
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
-from broker.groups.group import Group, GroupState
+from broker.groups.group import Group, GroupState, GroupType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_groups import (
     DescribedGroup,
@@ -38,12 +38,12 @@ def _describe(caller: Caller, version: int, group_id: str, operations: int) -> D
         group = caller.listener.context.node.groups.group(group_id)
     except RefusedError as refused:
         return DescribedGroup(error_code=refused.code, group_id=group_id)
-    if group is not None:
+    if group is not None and group.type is not GroupType.SHARE:
         return _description(group, operations)
     if version >= NOT_FOUND_SINCE:
         return DescribedGroup(
             error_code=ErrorCode.GROUP_ID_NOT_FOUND,
-            error_message=f"Group {group_id} not found.",
+            error_message=f"Group {group_id} {'not found' if group is None else 'is not a classic group'}.",
             group_id=group_id,
             group_state=GroupState.DEAD,
         )

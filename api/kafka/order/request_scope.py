@@ -7,7 +7,7 @@ Pure: reads only the image and the fetch sessions.
 
 from collections.abc import Iterable
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from api.kafka.context import Caller
 from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -16,7 +16,6 @@ from wire.messages.alter_configs import AlterConfigsRequest
 from wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 from wire.messages.config_resources import TOPIC
 from wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.create_partitions import CreatePartitionsRequest
 from wire.messages.create_topics import CreateTopicsRequest
 from wire.messages.delete_groups import DeleteGroupsRequest
@@ -36,10 +35,9 @@ from wire.messages.init_producer_id import InitProducerIdRequest
 from wire.messages.list_offsets import ListOffsetsRequest
 from wire.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
 from wire.messages.metadata import MetadataRequest
-from wire.messages.offset_commit import OffsetCommitRequest
-from wire.messages.offset_delete import OffsetDeleteRequest
 from wire.messages.offset_fetch import OffsetFetchRequest
 from wire.messages.produce import ProduceRequest
+from wire.messages.share_group_describe import ShareGroupDescribeRequest
 from wire.messages.txn_offset_commit import TxnOffsetCommitRequest
 from wire.messages.write_txn_markers import WriteTxnMarkersRequest
 
@@ -123,7 +121,12 @@ def partitions_with_producers(_: Caller, request: DescribeProducersRequest) -> S
 # -- groups ----------------------------------------------------------------------------------------------------------
 
 
-def one_group(_: Caller, request: OffsetCommitRequest | OffsetDeleteRequest | ConsumerGroupHeartbeatRequest) -> Scope:
+class OfOneGroup(Protocol):
+    @property
+    def group_id(self) -> str: ...
+
+
+def one_group(_: Caller, request: OfOneGroup) -> Scope:
     return Scope(State.GROUPS, frozenset((request.group_id,)))
 
 
@@ -139,7 +142,7 @@ def described_groups(_: Caller, request: DescribeGroupsRequest) -> Scope:
     return Scope(State.GROUPS, frozenset(request.groups))
 
 
-def groups_by_id(_: Caller, request: ConsumerGroupDescribeRequest) -> Scope:
+def groups_by_id(_: Caller, request: ConsumerGroupDescribeRequest | ShareGroupDescribeRequest) -> Scope:
     return Scope(State.GROUPS, frozenset(request.group_ids))
 
 

@@ -27,6 +27,8 @@ MEMBERSHIP = [
     "deleteKafkaConsumerGroup",
 ]
 """A group from its first member to its end."""
+UNUSED_QUEUE = ["resetKraftShareGroupOffsets", "restoreKraftShareGroupOffsets", "deleteKraftShareGroup"]
+"""Refused once a worker has come."""
 MOVES = [
     *("electKafkaLeaders", "updateKafkaReassignments", "updateKafkaReassignment"),
     *("listKafkaAllReassignments", "listKafkaReassignmentsByTopic", "getKafkaReassignment", "deleteKafkaReassignment"),
@@ -48,11 +50,11 @@ QUICK = {"timeout": 0}
 
 def in_a_sensible_order():
     """Changes, reads, the group, moves of partitions, then deletions, inner resources first."""
-    others = [name for name in OPERATIONS if name not in (*MEMBERSHIP, *MOVES, *CLOSING)]
+    others = [name for name in OPERATIONS if name not in (*UNUSED_QUEUE, *MEMBERSHIP, *MOVES, *CLOSING)]
     others.sort(key=lambda name: ["POST", "PUT", "PATCH", "GET", "DELETE"].index(OPERATIONS[name].method))
     first = [name for name in others if OPERATIONS[name].method != "DELETE"]
     last = sorted(set(others) - set(first), key=lambda name: (-OPERATIONS[name].path.count("/"), name))
-    return [*first, *MEMBERSHIP, *MOVES, *last, *CLOSING]
+    return [*UNUSED_QUEUE, *first, *MEMBERSHIP, *MOVES, *last, *CLOSING]
 
 
 @pytest_asyncio.fixture

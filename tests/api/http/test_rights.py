@@ -9,6 +9,8 @@ import pytest_asyncio
 
 from api.http.access.needs import Place
 from api.http.routes import routes
+from api.http.shares.receipts import ReceiptLock, receipt_prefix
+from broker.groups.share.state import SharedPartition
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -36,6 +38,7 @@ class World:
     def __init__(self, api):
         self.api = api
         self.node = api.cluster.running_nodes[1]
+        self.is_share = False
 
     async def begin(self):
         for user in ("root", "alice"):
@@ -54,7 +57,7 @@ class World:
         }
         await self.api("POST", f"{C}/topics", json=body, headers=ROOT, node=2)
         await self.api.cluster.led(NAMES.topic, 1)
-        await self.api.commit(NAMES.group, {(NAMES.topic, 0): 0}, headers=ROOT, node=2)
+        await self._restore_group(is_share="/share-groups" in route.path)
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
@@ -69,11 +72,23 @@ class World:
             assert 204 == answer.status, answer
         await set_acls(self.node)
 
+    async def _restore_group(self, *, is_share):
+        if is_share != self.is_share:
+            self.is_share = is_share
+            await self.api("DELETE", f"{C}/consumer-groups/{NAMES.group}", headers=ROOT, node=2)
+        if is_share:  # with its dead letters, so that no client needs to create them
+            path = f"{C}/share-groups/{NAMES.group}/records:acquire"
+            assert 200 == (await self.api("POST", path, json={"topics": [NAMES.topic]}, headers=ROOT, node=2)).status
+        else:
+            await self.api.commit(NAMES.group, {(NAMES.topic, 0): 0}, headers=ROOT, node=2)
+
     async def ask(self, route, user, names=NAMES):
+        body = body_of(route, names)
+        if route.path.endswith("/records:acknowledge"):
+            lock = ReceiptLock(SharedPartition(self.node.image.topic_ids[NAMES.topic], 0), (0, 0))
+            body = {"accept": [f"{receipt_prefix(names.group, lock)}0"]}
         params = {"timeout": "0"} if route.method == "GET" and route.path.endswith(("/records", ":stream")) else None
-        return await self.api(
-            route.method, path_of(route, names), json=body_of(route, names), headers=user, params=params, node=2
-        )
+        return await self.api(route.method, path_of(route, names), json=body, headers=user, params=params, node=2)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -83,6 +98,7 @@ async def world(tmp_path_factory):
         await made.begin()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.transactions.directory.ANSWER_WAIT_S", 60)  # for a busy machine
+            patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
             yield made
 
 
@@ -183,7 +199,7 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route):
 @every_route
 async def test_each_right_that_is_denied_is_missed(world, route):
     await world.restore(route)
-    for need in route.needs:
+    for need in (need for need in route.needs if need.place is not Place.CREATED):  # test_queues.py has that
         await set_acls(world.node, *map(acl_of, route.needs), acl_of(need, deny))
         answer = await world.ask(route, ALICE)
         assert is_without(answer, need), (need, answer)
@@ -192,7 +208,7 @@ async def test_each_right_that_is_denied_is_missed(world, route):
 @every_route
 async def test_a_right_on_the_cluster_may_stand_for_one_on_the_resource(world, route):
     for need in route.needs:
-        if need.or_on_cluster is not None:
+        if need.or_on_cluster is not None and need.place is not Place.CREATED:
             await world.restore(route)
             await set_acls(world.node, allow("alice", need.or_on_cluster, ResourceType.CLUSTER))
             assert not is_without(await world.ask(route, ALICE), need)

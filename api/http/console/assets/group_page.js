@@ -7,7 +7,7 @@ import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
-import { announce } from "./notices.js";
+import { announce, notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -24,6 +24,19 @@ export function typeText(group) {
 
 export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
+}
+
+const oldestText = (jobs) => (jobs.oldest_age_ms === null ? "–" : duration(jobs.oldest_age_ms));
+
+/** The tiles of a share group. */
+function queueTiles(queue) {
+  return [
+    ["Waiting", count(queue.waiting_count), "Jobs that wait for a worker"],
+    ["Acquired", count(queue.acquired_count), "Jobs that a worker has locked"],
+    ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for their next try"],
+    ["Dead letters", count(queue.dead_count), `Also ${count(queue.dropped_count)} dropped without a copy, and ${count(queue.expired_count)} deleted by retention`],
+    ["Oldest job", oldestText(queue)],
+  ];
 }
 
 export function openGroup(root, route, group) {
@@ -48,6 +61,22 @@ export function openGroup(root, route, group) {
     ],
   });
 
+  const jobsColumn = (title, field, more) => ({ title, cell: (one) => count(one[field]), isNumber: true, order: (one) => one[field], ...more });
+  const queueTable = createTable({
+    label: "Jobs by partition",
+    empty: "The group reads no topic",
+    columns: [
+      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
+      jobsColumn("Partition", "partition_id", { width: "85px" }),
+      jobsColumn("Waiting", "waiting_count"),
+      jobsColumn("Acquired", "acquired_count"),
+      jobsColumn("Delayed", "delayed_count", { isWide: true }),
+      jobsColumn("Dead letters", "dead_count", { isWide: true }),
+      { title: "Oldest job", cell: oldestText, isNumber: true, isWide: true, order: (one) => one.oldest_age_ms },
+    ],
+  });
+  const pane = element("div", { class: "pane" }, table.root);
+
   /** How fast a lag grows; negative while the group catches up, null if it is not known yet. */
   function change(one) {
     const [first, last] = [looks.find(({ at }) => at > Date.now() - TREND_MS), looks.at(-1)];
@@ -58,18 +87,17 @@ export function openGroup(root, route, group) {
 
   async function load(signal) {
     const asked = { signal };
-    const [facts, { data }, { data: readers }] = await Promise.all([
-      call("getKafkaConsumerGroup", { group }, asked),
-      call("listKafkaConsumerLags", { group }, asked),
-      call("listKafkaConsumers", { group }, asked),
-    ]);
-    lags = data;
+    const [facts, { data: readers }] = await Promise.all([call("getKafkaConsumerGroup", { group }, asked), call("listKafkaConsumers", { group }, asked)]);
+    const queue = facts.type === "SHARE" ? await call("getKraftShareGroup", { group }, asked) : null;
+    lags = queue?.partitions ?? (await call("listKafkaConsumerLags", { group }, asked)).data;
     const total = lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
     looks.push({ at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
-    showFigures(facts, total);
-    table.setRows(lags);
-    show(members, readers.length > 0 && memberList(readers, lags));
+    showFigures(facts, total, queue);
+    const shown = queue ? queueTable : table;
+    if (shown.root.parentNode !== pane) show(pane, shown.root);
+    shown.setRows(lags);
+    show(members, readers.length > 0 && memberList(readers, queue ? null : lags));
   }
 
   async function loadHistory(signal) {
@@ -78,7 +106,7 @@ export function openGroup(root, route, group) {
     chart.setSeries(series, lastHour(series));
   }
 
-  function showFigures(facts, total) {
+  function showFigures(facts, total, queue) {
     const first = looks.find(({ at }) => at > Date.now() - TREND_MS);
     const last = looks.at(-1);
     const perSecond = first === last ? null : ((last.total - first.total) * 1000) / (last.at - first.at);
@@ -94,6 +122,8 @@ export function openGroup(root, route, group) {
         ["Type", typeText(facts), "The protocol of its members; a mixed group still has classic ones"],
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
+      queue && tiles(queueTiles(queue)),
+      [...new Set(queue?.partitions.map((one) => one.copy_failure))].filter(Boolean).map((text) => notice("warning", `Dead letters wait: ${text}`)),
     );
   }
 
@@ -126,7 +156,7 @@ export function openGroup(root, route, group) {
     problem,
     figures,
     chart.root,
-    element("div", { class: "pane" }, table.root),
+    pane,
     members,
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
@@ -136,9 +166,10 @@ export function openGroup(root, route, group) {
 
 const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
 
+/** `lags` null: a share group, whose members share their partitions. */
 function memberList(readers, lags) {
   const rows = readers.map((member) => {
-    const read = lags.filter((one) => one.consumer_id === member.consumer_id);
+    const read = lags?.filter((one) => one.consumer_id === member.consumer_id) ?? [];
     const topics = Map.groupBy(read, (one) => one.topic_name);
     const text = [...topics].map(([topic, ones]) => `${topic} ${ones.map((one) => one.partition_id).join(", ")}`).join(" · ");
     return element(
@@ -147,7 +178,7 @@ function memberList(readers, lags) {
       element("td", { title: member.consumer_id }, member.client_id),
       element("td", {}, member.host.replace(/^\//, "")),
       element("td", { class: "wide" }, member.instance_id ?? "–"),
-      element("td", { title: text }, text || "nothing"),
+      element("td", { title: text }, text || (lags ? "nothing" : "shared")),
     );
   });
   const heads = [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]].map(([text, kind]) => element("th", { class: kind, scope: "col" }, text));

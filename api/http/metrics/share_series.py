@@ -1,0 +1,42 @@
+"""The jobs of the share groups that this node coordinates, by group and topic, as their leaders have last reported.
+
+Beyond `SERIES_MAX` pairs of group and topic, further ones have no series.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby, islice
+from typing import TYPE_CHECKING, Final
+
+from api.http.groups.queue_counts import counts_of
+from api.http.metrics.exposition import Family, Kind, LoopTurns, gauge, labels_of
+
+if TYPE_CHECKING:
+    from broker.node import Node
+
+SERIES_MAX: Final = 1_000
+
+
+async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
+    lag = gauge("kraft_share_group_lag", "Records that the share group has not finished.")
+    jobs = gauge("kraft_share_group_jobs", "The same by state: waiting, acquired, delayed or dying.")
+    age = gauge("kraft_share_group_oldest_job_age_seconds", "The age of the first unfinished record; 0 without one.")
+    lost = Family("kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or expired.")
+    directory, now_ms = node.shares.running_directory, node.clock.wall_ms()
+    pairs = (
+        (group.group_id, topic, list(views))
+        for shard, group, watched in (() if directory is None else directory.watched)
+        if shard.leads and not shard.replica.is_cut_off
+        for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
+    )
+    for group_id, topic, views in islice(pairs, SERIES_MAX):
+        counts, names = counts_of(views, now_ms), {"sharegroup": group_id, "topic": topic}
+        for end in ("dead", "dropped", "expired"):
+            lost.add(getattr(counts, f"{end}_count"), labels_of(**names, end=end))
+        if counts.lag is not None:
+            lag.add(counts.lag, labels_of(**names))
+            age.add((counts.oldest_age_ms or 0) / 1000, labels_of(**names))
+            for state in ("waiting", "acquired", "delayed", "dying"):
+                jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
+        await turns.pause_if_due()
+    return [lag, jobs, age, lost]

@@ -1,0 +1,123 @@
+"""Share groups: queues whose workers acquire and acknowledge records."""
+
+from typing import Final
+
+from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, Need, Place, group, topic
+from api.http.groups import group_listing, group_offsets
+from api.http.routing.path_templates import CLUSTER, SHARE_GROUP
+from api.http.routing.route import Route
+from api.http.shares import acknowledge, acquire, acquired_records, restore, share_groups
+from metadata.access.acls import Operation, ResourceType
+from metadata.access.client_quotas import QuotaKey
+
+NAMES: Final = {"group": "senders"}
+IN_USE: Final = {409: "the group has members, or HTTP workers hold locks or have asked for records within 30 s"}
+CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, Place.CREATED, or_on_cluster=Operation.CREATE)
+
+
+def routes() -> list[Route]:
+    return [*_workers(), *_operators()]
+
+
+def _workers() -> list[Route]:
+    return [
+        Route(
+            "POST",
+            SHARE_GROUP + "/records:acquire",
+            acquire.post_acquire,
+            needs=(*READ_IN_GROUP, CREATE_DEAD_LETTERS),
+            name="acquireKraftShareGroupRecords",
+            summary="Lock the next records of a queue for this worker.",
+            about=(
+                "The first acquire creates the group and the topic `dlq.GROUP` for its dead letters. A record that is"
+                " not acknowledged while it is locked goes to another worker."
+            ),
+            query=acquire.AcquireQuery,
+            body=acquire.AcquireRequest,
+            example={"topics": ["orders"], "max_records": 10},
+            answers={200: acquired_records.AcquiredRecords},
+            errors={409: "a group of another type has the name, or `dlq.GROUP` exists and takes no dead letters"},
+            path_values=NAMES,
+            quota=QuotaKey.CONSUMER_BYTE_RATE,
+        ),
+        Route(
+            "POST",
+            SHARE_GROUP + "/records:acknowledge",
+            acknowledge.post_acknowledge,
+            needs=(*JOIN_GROUP, topic(Operation.READ, Place.BODY)),
+            name="acknowledgeKraftShareGroupRecords",
+            summary="Accept, release or reject acquired records, or renew their locks.",
+            about="Each receipt has its own outcome. The request can be repeated, at any node.",
+            body=acknowledge.AcknowledgeRequest,
+            example={"accept": []},
+            answers={207: acknowledge.AcknowledgeResponse},
+            path_values=NAMES,
+        ),
+    ]
+
+
+def _operators() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            CLUSTER + "/share-groups",
+            share_groups.list_share_groups,
+            needs=SEE_GROUPS,
+            name="listKraftShareGroups",
+            summary="List the share groups, with `limit` in pages.",
+            query=group_listing.GroupQuery,
+            answers={200: share_groups.ShareGroupList},
+            errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
+        ),
+        Route(
+            "GET",
+            SHARE_GROUP,
+            share_groups.get_share_group,
+            needs=SEE_OFFSETS,
+            name="getKraftShareGroup",
+            summary="Show a share group's jobs by state, and its settings.",
+            answers={200: share_groups.ShareGroupData},
+            path_values=NAMES,
+        ),
+        Route(
+            "POST",
+            SHARE_GROUP + "/offsets:reset",
+            share_groups.post_reset,
+            needs=READ_IN_GROUP,
+            name="resetKraftShareGroupOffsets",
+            summary="Let a share group without workers start again at another place.",
+            about=(
+                "The body is that for consumer groups. Every record from the new offset on is a job again, and none"
+                " before it. A group that does not exist is created."
+            ),
+            body=group_offsets.GroupOffsetReset,
+            example={"topics": ["orders"], "to": "earliest", "dry_run": True},
+            answers={200: group_offsets.ResetOffsetDataList},
+            errors=IN_USE,
+            path_values=NAMES,
+        ),
+        Route(
+            "POST",
+            SHARE_GROUP + "/offsets:restore",
+            restore.post_restore,
+            needs=READ_IN_GROUP,
+            name="restoreKraftShareGroupOffsets",
+            summary="Set which jobs a share group without workers has finished, as `kraft restore` does.",
+            body=restore.ShareGroupRestore,
+            example={"partitions": [{"topic_name": "orders", "partition_id": 0, "next_offset": 0}]},
+            answers={204: None},
+            errors=IN_USE,
+            path_values=NAMES,
+        ),
+        Route(
+            "DELETE",
+            SHARE_GROUP,
+            share_groups.delete,
+            needs=(group(Operation.DELETE),),
+            name="deleteKraftShareGroup",
+            summary="Delete a share group; its topic of dead letters stays.",
+            answers={204: None},
+            errors=IN_USE,
+            path_values=NAMES,
+        ),
+    ]

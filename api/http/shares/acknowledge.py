@@ -1,0 +1,184 @@
+"""`POST Q/records:acknowledge`: accept, release or reject acquired records, or renew their locks, at any node.
+
+Each receipt has its own outcome. A success is stored on all in-sync replicas of the group's coordinator (Q1).
+"""
+
+import asyncio
+from collections import Counter
+from typing import Annotated, Final
+
+from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from api.http.access.rights import client_rights
+from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, Outcome, bad_request
+from api.http.protocol.group_errors import LOCK_ENDED, RECEIPT_INVALID
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context, context_of
+from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, group_of
+from api.http.routing.declared_input import json_body_of
+from api.http.routing.paths import check_cluster
+from api.http.shares.acquire import GRACE_S, RECORDS_MAX
+from api.http.shares.receipts import ReceiptLock, read_lock, split_receipt
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.state import Verdict
+from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, SettleJobs, Settlement, Unsettled
+from broker.steps import Pace
+from metadata.access.acls import ResourceType
+from metadata.group_configs import WAIT_MS_MAX
+from metadata.versions import check_groups
+from wire.errors import ErrorCode, RefusedError
+
+Receipts = Annotated[list[str], Meta(max_length=RECORDS_MAX)]
+SETTLEMENTS_AT_ONCE: Final = 1_000
+_FINAL: Final = {
+    ErrorCode.INVALID_RECORD_STATE: LOCK_ENDED,
+    ErrorCode.GROUP_ID_NOT_FOUND: LOCK_ENDED,
+    ErrorCode.UNKNOWN_TOPIC_ID: TOPIC_NOT_FOUND,
+}
+"""A repetition changes nothing about these."""
+
+
+class AcknowledgeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """Receipts by what to do with their records."""
+
+    accept: Receipts = []
+    """The job is done."""
+    release: Receipts = []
+    """Give it out again after a delay."""
+    reject: Receipts = []
+    """No worker can do it: it goes to the dead letters."""
+    renew: Receipts = []
+    """Begin the lock again; from now on it outlives the partition's leader."""
+    delay_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)] | None = None
+    """For `release`, instead of the group's delay."""
+
+
+class AcknowledgeSuccess(Struct, gc=False, forbid_unknown_fields=True):
+    receipt: str
+    error_code: int
+    """200."""
+
+
+class AcknowledgeFailure(Struct, gc=False, forbid_unknown_fields=True):
+    receipt: str
+    error_code: int
+    """40004: no receipt of this group. 40909: its lock has ended. 40401: its topic is deleted. 50003: try again."""
+    message: str
+    outcome: str | UnsetType = UNSET
+    """`unknown` with 50003: it may have taken effect."""
+
+
+class AcknowledgeResponse(Struct, forbid_unknown_fields=True):
+    successes: list[AcknowledgeSuccess]
+    failures: list[AcknowledgeFailure]
+
+
+Failures = dict[tuple[ReceiptLock, int], tuple[int, str]]
+"""Code and message, by lock and offset."""
+
+
+async def post_acknowledge(request: web.Request) -> web.StreamResponse:
+    context, group_id = context_of(request), group_of(request)
+    check_cluster(context, request)
+    wanted = await json_body_of(request, AcknowledgeRequest)
+    check_groups(context.node.image, "a share group")
+    receipts, settlements = await _read(group_id, wanted)
+    topics = context.node.image.topics
+    topic_ids = {one.partition.topic_id for one in settlements} & topics.keys()
+    client_rights().check(ResourceType.TOPIC, [topics[topic_id].name for topic_id in topic_ids], are_named=False)
+    failures: Failures = {}
+    for start in range(0, len(settlements), SETTLEMENTS_AT_ONCE):
+        known = [one for one in settlements[start : start + SETTLEMENTS_AT_ONCE] if one.partition.topic_id in topic_ids]
+        await _settle(context, SettleJobs(group_id, known, wanted.delay_ms), failures)
+    for one in settlements:
+        if one.partition.topic_id not in topic_ids:
+            _fail(failures, one, (one.first, one.end), (TOPIC_NOT_FOUND, "its topic has been deleted"))
+    answer = AcknowledgeResponse([], [])
+    for receipt, lock, offset in receipts:
+        if lock is None:
+            answer.failures.append(AcknowledgeFailure(receipt, RECEIPT_INVALID, "this is no receipt of this group"))
+        elif not failures or (failure := failures.get((lock, offset))) is None:
+            answer.successes.append(AcknowledgeSuccess(receipt, 200))
+        else:
+            outcome = Outcome.UNKNOWN.value if failure[0] == RETRIABLE else UNSET
+            answer.failures.append(AcknowledgeFailure(receipt, *failure, outcome))
+    return json_reply(answer, status=207)
+
+
+async def _read(
+    group_id: str, wanted: AcknowledgeRequest
+) -> tuple[list[tuple[str, ReceiptLock | None, int]], list[Settlement]]:
+    """Return each receipt with its lock and offset, and the verdicts on consecutive offsets."""
+    lists = wanted.accept, wanted.release, wanted.reject, wanted.renew
+    unique = [dict.fromkeys(one) for one in lists]
+    if sum(map(len, unique)) > len(set().union(*unique)):
+        twice, _ = Counter(receipt for one in unique for receipt in one).most_common(1)[0]
+        raise bad_request(f"the receipt {twice[:100]!r} is in two lists: give one verdict on it")
+    locks: dict[str, ReceiptLock | None] = {"": None}
+    receipts, settlements, pace = [], [], Pace()
+    for verdict, listed in zip(Verdict, unique, strict=True):
+        offsets: dict[str, list[int]] = {}
+        for receipt in listed:
+            prefix, offset = split_receipt(receipt)
+            if prefix not in locks:
+                locks[prefix] = read_lock(group_id, prefix)
+                await pace.pause_if_due()
+            receipts.append((receipt, locks[prefix], offset))
+            offsets.setdefault(prefix, []).append(offset)
+        for prefix, own in offsets.items():
+            if (lock := locks[prefix]) is not None:
+                settlements += [Settlement(*lock, verdict.value, first, end) for first, end in _spans(own)]
+        await pace.pause_if_due()
+    return receipts, settlements
+
+
+def _spans(offsets: list[int]) -> list[tuple[int, int]]:
+    offsets = sorted(set(offsets))
+    if offsets[-1] - offsets[0] == len(offsets) - 1:
+        return [(offsets[0], offsets[-1] + 1)]
+    spans: list[tuple[int, int]] = []
+    for offset in offsets:
+        spans.append((spans.pop()[0] if spans and spans[-1][1] == offset else offset, offset + 1))
+    return spans
+
+
+def _fail(failures: Failures, settlement: Settlement, span: tuple[int, int], failure: tuple[int, str]) -> None:
+    lock = ReceiptLock(settlement.partition, settlement.lock_id)
+    failures.update(((lock, offset), failure) for offset in range(*span))
+
+
+async def _settle(context: Context, call: SettleJobs, failures: Failures) -> None:
+    """Bring each verdict to its leader; for a while also to the next one."""
+    loop, node, left, pause_s = asyncio.get_running_loop(), context.node, call.settlements, WAIT_FIRST_S
+    give_up_s = loop.time() + context.settings.leader_wait_s
+    while left:
+        image, by_leader = node.image, dict[int | None, list[Settlement]]()
+        for one in left:
+            topic_id, index = one.partition
+            leader = image.partition(topic_id, index) and node.presumed_leader(image, image.topics[topic_id], index)
+            by_leader.setdefault(leader.broker_id if leader else None, []).append(one)
+        calls = [_ask(context, at, SettleJobs(call.group_id, own, call.delay_ms)) for at, own in by_leader.items()]
+        answers = [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
+        left, is_last = [], context.is_draining or loop.time() + pause_s > give_up_s
+        for own, unsettled in zip(by_leader.values(), answers, strict=True):
+            for index, first, end, code, message in unsettled:
+                if code in _FINAL or is_last:
+                    _fail(failures, own[index], (first, end), (_FINAL.get(ErrorCode(code), RETRIABLE), message))
+                else:
+                    left.append(own[index])
+        if left:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, WAIT_MAX_S)
+
+
+async def _ask(context: Context, broker_id: int | None, call: SettleJobs) -> list[Unsettled]:
+    code, message = ErrorCode.LEADER_NOT_AVAILABLE, "its partition has no leader now: try again"
+    if not context.node.groups.has_topic:
+        code, message = ErrorCode.GROUP_ID_NOT_FOUND, "there is no such share group"
+    elif broker_id is not None:
+        try:
+            return await context.node.shares.context.ask_leader(broker_id, call, OPEN_WAIT_S + SAVE_WAIT_S + GRACE_S)
+        except (RefusedError, OutcomeUnknownError) as error:
+            code, message = error.code, error.message
+    return [Unsettled(index, one.first, one.end, code, message) for index, one in enumerate(call.settlements)]

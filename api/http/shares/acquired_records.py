@@ -1,0 +1,87 @@
+"""Acquired records as JSON, each with its receipt.
+
+They are locked already, so none may fail the answer. A key or value that does not fit the format is written as `auto`.
+A record that can't be parsed is left out: its locks end by their time, until it goes to the dead letters.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+
+from msgspec import Struct
+
+from api.http.reads.batch_records import CREATE_TIME, LOG_APPEND_TIME, TimestampType
+from api.http.reads.record_rendering import (
+    FetchedData,
+    FetchedHeader,
+    FetchedRecord,
+    Form,
+    FormatMismatchError,
+    as_auto,
+)
+from api.http.shares.receipts import ReceiptLock, receipt_prefix
+from broker.event_log import logger
+from broker.shares.calls import AcquiredJobs
+from wire.errors import RefusedError
+from wire.record_batch import Record, iterate_batches
+from wire.records import TooManyHeadersError
+
+
+class AcquiredRecord(FetchedRecord, gc=False, forbid_unknown_fields=True):
+    """A job: a record that is locked for this worker."""
+
+    topic_name: str
+    delivery_count: int
+    """1 the first time."""
+    is_last_delivery: bool
+    """If so, it is the only record of the answer."""
+    receipt: str
+    """The name of this delivery, for `records:acknowledge`."""
+
+
+class AcquiredRecords(Struct, forbid_unknown_fields=True):
+    records: list[AcquiredRecord]
+    lock_ms: int | None
+    """For how long they are locked; null without records."""
+    last_delivery_waits: bool
+    """With `is_busy`: the next record is at its last delivery. Ask for it when the other jobs have ended."""
+
+
+def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:
+    prefix, partition = receipt_prefix(group_id, ReceiptLock(jobs.partition, jobs.lock_id)), jobs.partition.partition
+    counts = {offset: count for first, end, count in jobs.spans for offset in range(first, end)}
+    render = form if form is as_auto else partial(_or_auto, form)
+    return [
+        AcquiredRecord(
+            partition,
+            offset,
+            timestamp,
+            timestamp_type,
+            [FetchedHeader(name, content) for name, content in headers] if headers else [],
+            None if key is None else render(key, offset),
+            None if value is None else render(value, offset),
+            topic,
+            count,
+            count >= jobs.deliveries_max,
+            f"{prefix}{offset}",
+        )
+        for timestamp_type, records in _parse(topic, jobs)
+        for offset, timestamp, key, value, headers in records
+        if (count := counts.get(offset))
+    ]
+
+
+def _or_auto(form: Form, content: bytes, offset: int) -> FetchedData:
+    with suppress(FormatMismatchError):
+        return form(content, offset)
+    return as_auto(content, offset)
+
+
+def _parse(topic: str, jobs: AcquiredJobs) -> Iterator[tuple[TimestampType, list[Record]]]:
+    for batch in iterate_batches(jobs.batches):
+        try:
+            for records in batch.record_runs(batch.base_offset):
+                yield (LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME), records
+        except (RefusedError, TooManyHeadersError) as error:
+            log, reason = f"{topic}-{jobs.partition.partition}", getattr(error, "message", "too many headers")
+            logger(api="http").error("jobs unreadable", log=log, offset=batch.base_offset, reason=reason)

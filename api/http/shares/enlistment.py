@@ -1,0 +1,71 @@
+"""What the first acquire of a share group does: it makes the group with its presets, and its topic of dead letters."""
+
+from collections.abc import Sequence
+
+from api.http.access.quotas import changing_partitions
+from api.http.access.rights import client_rights
+from api.http.protocol.errors import ApiError, bad_request
+from api.http.protocol.group_errors import NO_DEAD_LETTERS, OTHER_PROTOCOL
+from api.http.routing.context import Context
+from broker.groups.share.settings import Presets, presets_for_http
+from broker.shares.calls import EnlistWorkers
+from metadata.group_configs import DEAD_LETTER_TOPIC
+from metadata.image import Topic
+from metadata.requests import ConfigChange, CreateTopicRequest
+from metadata.topic_configs import TAKES_DEAD_LETTERS
+from metadata.topic_names import check_name
+from wire.errors import ErrorCode, RefusedError
+
+
+async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Presets:
+    """Let the group read the topics; returns its presets.
+
+    Raises ApiError, or RefusedError and OutcomeUnknownError if a repetition may help.
+    """
+    node, topic_ids = context.node, [topic.topic_id for topic in topics]
+    if not node.groups.has_topic:
+        await node.groups.make_topic()
+    ask = node.shares.context.ask_coordinator
+    try:
+        presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, None))
+        if presets is None:
+            wanted = presets_for_http(group_id)
+            name = wanted[DEAD_LETTER_TOPIC]
+            if node.image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC, name) == name:
+                await _make_dead_letter_topic(context, group_id, name)
+            presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, wanted))
+    except RefusedError as refused:
+        if refused.code is ErrorCode.GROUP_ID_NOT_FOUND:
+            raise ApiError(409, OTHER_PROTOCOL, refused.message) from None
+        raise
+    assert presets is not None
+    return presets
+
+
+async def _make_dead_letter_topic(context: Context, group_id: str, name: str) -> None:
+    try:
+        check_name(name)
+    except RefusedError as refused:
+        message = (
+            f"the group's dead letters need a topic, but {refused.message}: choose another name for the group, or set "
+            f"its {DEAD_LETTER_TOPIC}"
+        )
+        raise bad_request(message) from None
+    if context.node.image.topic(name) is None:
+        client_rights().check_creation(name)
+        configs = ConfigChange(name="retention.ms", value="-1"), ConfigChange(name=TAKES_DEAD_LETTERS, value="true")
+        own = ConfigChange(name="retention.bytes", value="-1"), ConfigChange(name="cleanup.policy", value="delete")
+        try:
+            with changing_partitions(1):
+                await context.admin(CreateTopicRequest(name=name, partitions_count=1, configs=(*configs, *own)))
+        except RefusedError as refused:
+            if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+    if (topic := context.node.image.topic(name)) is None:
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"topic {name!r} is being made: try again")
+    if topic.configs.get(TAKES_DEAD_LETTERS) != "true":
+        message = (
+            f"the dead letters of group {group_id!r} go to topic {name!r}, which exists and takes none: "
+            f"`kraft topic config {name} -c {TAKES_DEAD_LETTERS}=true`"
+        )
+        raise ApiError(409, NO_DEAD_LETTERS, message)

@@ -1,0 +1,95 @@
+"""`Q/offsets:restore`: give a share group the state that a checkpoint has of it."""
+
+from typing import Annotated, Final, Literal
+
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition, topic_by_name
+from api.http.protocol.errors import bad_request
+from api.http.protocol.fields import PartitionField
+from api.http.protocol.group_errors import share_errors
+from api.http.protocol.replies import no_content
+from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.declared_input import parse_json_body
+from broker.access.audit import REQUESTER
+from broker.groups.share.settings import presets_for_http
+from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange
+from broker.steps import collect
+from metadata.group_configs import SHARE_DELIVERIES_MAX, SHARE_UNFINISHED_MAX
+from metadata.integers import MAX_INT32
+from metadata.versions import check_groups
+
+CountField = Annotated[int, Meta(ge=0, le=2**62)]
+RANGES_MAX: Final = 2 * SHARE_UNFINISHED_MAX
+"""Per request: it becomes one write to the coordinator's log."""
+
+
+class UnfinishedRange(Struct, forbid_unknown_fields=True):
+    first_offset: OffsetField
+    count: Annotated[int, Meta(ge=1, le=SHARE_UNFINISHED_MAX)]
+    delivery_count: Annotated[int, Meta(ge=0, le=SHARE_DELIVERIES_MAX)] = 0
+    state: Literal["available", "delayed", "rejected", "exhausted"] = "available"
+    """The last two wait to be copied to the dead letters."""
+    wait_ms: Annotated[int, Meta(ge=0, le=MAX_INT32)] = 0
+    """The rest of a delay."""
+
+
+class RestoredPartition(Struct, forbid_unknown_fields=True):
+    topic_name: str
+    partition_id: PartitionField
+    next_offset: OffsetField
+    """All records before it are finished, except those of `unfinished`."""
+    unfinished: Annotated[list[UnfinishedRange], Meta(max_length=SHARE_UNFINISHED_MAX)] = []
+    """In the order of their offsets."""
+    dead_count: CountField = 0
+    dropped_count: CountField = 0
+    expired_count: CountField = 0
+
+
+class ShareGroupRestore(Struct, forbid_unknown_fields=True):
+    partitions: Annotated[list[RestoredPartition], Meta(max_length=OFFSETS_MAX)]
+    has_presets: bool | None = None
+    """For a group that has had no worker: whether it counts as begun over HTTP; null leaves that to its first one."""
+
+
+async def post_restore(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, _restore, makes_topic=True)
+
+
+async def _restore(received: GroupRequest) -> web.StreamResponse:
+    context, group_id = received.context, received.group_id
+    wanted = await parse_json_body(received.request, ShareGroupRestore, received.body)
+    check_groups(context.node.image, "a share group")
+    if sum(len(one.unfinished) for one in wanted.partitions) > RANGES_MAX:
+        raise bad_request(f"these partitions have more than {RANGES_MAX} unfinished ranges: restore fewer at once")
+
+    def entry(one: RestoredPartition) -> tuple[SharedPartition, ShareState]:
+        find_topic_partition(context, one.topic_name, one.partition_id)
+        return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), _state(one)
+
+    presets = None if wanted.has_presets is None else presets_for_http(group_id) if wanted.has_presets else {}
+    if states := dict(await collect(map(entry, wanted.partitions))):
+        with share_errors(group_id, creates=True):
+            await context.node.shares.directory.restore(group_id, states, REQUESTER.get(), presets)
+    return no_content()
+
+
+def _state(restored: RestoredPartition) -> ShareState:
+    name, ranges = f"{restored.topic_name}-{restored.partition_id}", restored.unfinished
+    firsts = [*(one.first_offset for one in ranges[1:]), restored.next_offset]
+    if any(one.first_offset + one.count > following for one, following in zip(ranges, firsts, strict=False)):
+        raise bad_request(f"the unfinished ranges of {name} must be in order, apart, and before next_offset")
+    if sum(one.count for one in ranges) > SHARE_UNFINISHED_MAX:
+        raise bad_request(f"{name} has more than {SHARE_UNFINISHED_MAX} unfinished records")
+    return ShareState(
+        sequence=1,  # it has run, so records that are gone count as expired
+        next_offset=restored.next_offset,
+        ranges=[
+            StoredRange(one.first_offset, one.count, one.delivery_count, RecordState[one.state.upper()], one.wait_ms)
+            for one in ranges
+        ],
+        dead_count=restored.dead_count,
+        dropped_count=restored.dropped_count,
+        expired_count=restored.expired_count,
+    )

@@ -1,0 +1,126 @@
+"""Share groups for operators: list, describe, reset and delete them."""
+
+from functools import partial
+from typing import Final
+from urllib.parse import quote
+
+from aiohttp import web
+from msgspec import structs
+
+from api.http.groups.consumer_groups import delete_share_group
+from api.http.groups.group_listing import list_facts
+from api.http.groups.group_offsets import reset_offsets
+from api.http.groups.group_resources import GroupFacts, StateName, facts_of
+from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
+from api.http.protocol.answers import Listing, Relationship, Resource
+from api.http.protocol.group_errors import share_errors, share_group_not_found
+from api.http.protocol.long_lists import list_reply
+from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.resources import Links
+from broker.groups.group import GroupType
+from broker.groups.share.settings import values_in_force
+
+PATH: Final = "/share-groups"
+
+
+class ShareGroupEntry(Resource, tag="KraftShareGroup"):
+    share_group_id: str
+    state: StateName
+    """`EMPTY` without members of Kafka's protocol, whether or not HTTP workers run."""
+    members_count: int
+    coordinator_id: int
+    consumers: Relationship
+    """Its members."""
+    configs: Relationship
+
+
+class ShareGroupList(Listing, tag="KraftShareGroupList"):
+    data: list[ShareGroupEntry]
+
+
+class SharePartitionData(QueueCounts):
+    topic_name: str
+    partition_id: int
+    start_offset: int | None
+    """The first one that is not finished; null until the group has started here."""
+    log_end_offset: int | None
+    copy_failure: str | None
+    """Why dead letters wait."""
+
+
+class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
+    """The counts are sums of those of the partitions, and are null if one of these is."""
+
+    lag: int | None
+    waiting_count: int | None
+    acquired_count: int | None
+    delayed_count: int | None
+    dying_count: int | None
+    oldest_timestamp: int | None
+    oldest_age_ms: int | None
+    dead_count: int
+    dropped_count: int
+    expired_count: int
+    presets: dict[str, str]
+    """The settings that the group got from its first acquire over HTTP; its own settings override them."""
+    settings: dict[str, str]
+    """Those in force."""
+    partitions: list[SharePartitionData]
+
+
+def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
+    name = quote(facts.consumer_group_id, safe="")
+    return ShareGroupEntry(
+        metadata=links.metadata(f"{PATH}/{name}"),
+        cluster_id=links.cluster_id,
+        share_group_id=facts.consumer_group_id,
+        state=facts.state.name,
+        members_count=facts.members_count,
+        coordinator_id=facts.coordinator_id,
+        consumers=links.relationship(f"/consumer-groups/{name}/consumers"),
+        configs=links.relationship(f"/groups/{name}/configs"),
+    )
+
+
+async def list_share_groups(request: web.Request) -> web.StreamResponse:
+    page, following = await list_facts(request, PATH, GroupType.SHARE)
+    links = Links(request)
+    return await links.reply(ShareGroupList, PATH, (_entry(links, one) for one in page), following=following)
+
+
+async def get_share_group(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, _describe, not_found=share_group_not_found)
+
+
+async def _describe(received: GroupRequest) -> web.StreamResponse:
+    node, group_id = received.context.node, received.group_id
+    with share_errors(group_id):
+        group = node.shares.directory.group(group_id)
+    views, now_ms = await visible_views(received.context, group_id), node.clock.wall_ms()
+    partitions = (
+        SharePartitionData(
+            **structs.asdict(counts_of([view], now_ms)),
+            topic_name=view.state.topic_name,
+            partition_id=view.partition.partition,
+            start_offset=view.start_offset if view.is_started else None,
+            log_end_offset=view.end_offset,
+            copy_failure=None if view.progress is None else view.progress.copy_failure,
+        )
+        for view in views
+    )
+    described = ShareGroupData(
+        **structs.asdict(_entry(Links(received.request), facts_of(group, node.broker_id))),
+        **structs.asdict(counts_of(views, now_ms)),
+        presets=group.presets or {},
+        settings=values_in_force(node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings),
+        partitions=[],
+    )
+    return await list_reply(received.request, described, partitions, field="partitions")
+
+
+async def post_reset(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, partial(reset_offsets, is_share=True), makes_topic=True)
+
+
+async def delete(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, delete_share_group, is_repeatable=False, not_found=share_group_not_found)

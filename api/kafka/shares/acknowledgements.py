@@ -1,0 +1,144 @@
+"""What ShareFetch and ShareAcknowledge have in common: the session of a request, and its acknowledgements.
+
+The acknowledgements of one partition count all or none. They take effect at once, and succeed when they are stored.
+"""
+
+from itertools import groupby
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from api.kafka.context import Caller
+from api.kafka.leaders import NO_LEADER, NOT_LEADING, current_leader
+from broker.groups.share.state import SharedPartition, Verdict
+from broker.shares.sessions import OPEN_EPOCH, ShareSession
+from metadata.group_configs import SHARE_LOCK_DURATION, SHARE_RENEW
+from metadata.versions import check_groups
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.leaders import LeaderIdAndEpoch
+from wire.messages.share_acknowledge import AcknowledgementBatch, ShareAcknowledgeRequest
+from wire.messages.share_fetch import ShareFetchRequest
+
+if TYPE_CHECKING:
+    from broker.shares.queue import Queue
+
+GAP: Final = 0
+"""The client has found no record at this offset. A leader gives out only records, so a lock on it is a rejection."""
+MEMBER_ID_LENGTH_MAX: Final = 256
+
+
+class Stored(NamedTuple):
+    """Acknowledgements that have taken effect, and the change of the queue that has them."""
+
+    queue: "Queue"
+    sequence: int
+
+    @property
+    def is_saved(self) -> bool:
+        return self.queue.is_saved(self.sequence)
+
+
+Outcomes = dict[SharedPartition, Stored | RefusedError]
+
+
+def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequest) -> ShareSession:
+    """Open the request's session, or count its epoch; raises RefusedError."""
+    context, group_id, member_id = caller.listener.context, request.group_id, request.member_id
+    check_groups(context.node.image, "a share group")
+    if not group_id or not member_id or len(member_id) > MEMBER_ID_LENGTH_MAX:
+        reason = f"the request needs a GroupId, and a MemberId of 1 to {MEMBER_ID_LENGTH_MAX} characters"
+        raise RefusedError(ErrorCode.INVALID_REQUEST, reason)
+    if request.share_session_epoch != OPEN_EPOCH:
+        return context.share_sessions.resume(group_id, member_id, request.share_session_epoch, caller)
+    if isinstance(request, ShareAcknowledgeRequest):
+        raise RefusedError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, "only a ShareFetch opens a share session")
+    if any(one.acknowledgement_batches for topic in request.topics for one in topic.partitions):
+        raise RefusedError(ErrorCode.INVALID_REQUEST, "the fetch that opens a share session can't acknowledge")
+    return context.share_sessions.open(group_id, member_id, caller)
+
+
+def queue_of(caller: Caller, session: ShareSession, partition: SharedPartition) -> "Queue":
+    """The queue, if the client may read its topic and this broker leads; else raises RefusedError."""
+    context = caller.listener.context
+    context.read_rights.check(caller.identity, partition.topic_id)
+    return context.node.shares.leader.queue(session.group_id, partition)
+
+
+def acknowledge(
+    caller: Caller, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
+) -> Outcomes:
+    """Apply the request's acknowledgements; partitions without any have no outcome."""
+    outcomes: Outcomes = {}
+    for topic in request.topics:
+        for one in topic.partitions:
+            partition = SharedPartition(topic.topic_id, one.partition_index)
+            if one.acknowledgement_batches and not isinstance(outcomes.get(partition), RefusedError):
+                try:
+                    spans = _spans(one.acknowledgement_batches, may_renew=request.is_renew_ack)
+                    outcomes[partition] = _apply(queue_of(caller, session, partition), session.member_id, spans)
+                except RefusedError as refused:
+                    outcomes[partition] = refused
+    return outcomes
+
+
+def _spans(batches: list[AcknowledgementBatch], *, may_renew: bool) -> list[tuple[int, int, int]]:
+    """Return first offset, end and type; raises RefusedError(INVALID_REQUEST)."""
+    spans, end = [], 0
+    type_max = Verdict.RENEW if may_renew else Verdict.REJECT
+    for batch in batches:
+        first, types = batch.first_offset, batch.acknowledge_types
+        if not end <= first <= batch.last_offset:
+            raise RefusedError(ErrorCode.INVALID_REQUEST, "the offsets of acknowledgements must rise")
+        end = batch.last_offset + 1
+        if len(types) not in (1, end - first) or min(types) < GAP or max(types) > type_max:
+            reason = (
+                f"acknowledgements need one type, or one for each offset: 0 to 3, or {Verdict.RENEW} with IsRenewAck"
+            )
+            raise RefusedError(ErrorCode.INVALID_REQUEST, reason)
+        if len(types) == 1:
+            spans.append((first, end, types[0]))
+            continue
+        for kind, equal in groupby(types):
+            count = len(list(equal))
+            spans.append((first, first + count, kind))
+            first += count
+    return spans
+
+
+def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) -> Stored:
+    if not queue.is_open:
+        raise RefusedError(ErrorCode.INVALID_RECORD_STATE, "the locks of members have ended with the former leader")
+    now_ms, core = queue.end_due_locks(), queue.core
+    for first, end, kind in spans:
+        if kind == Verdict.RENEW and not queue.settings.may_renew:
+            raise RefusedError(ErrorCode.INVALID_RECORD_STATE, f"the group has {SHARE_RENEW}=false")
+        if kind != GAP and not core.is_held_by(member_id, first, end):
+            reason = f"the member does not hold the locks of offsets {first} to {end - 1}: they may have expired"
+            raise RefusedError(ErrorCode.INVALID_RECORD_STATE, reason)
+    for first, end, kind in spans:
+        core.settle(member_id, (first, end), Verdict(kind or Verdict.REJECT), now_ms)
+    return Stored(queue, queue.changed())
+
+
+def error_of(outcome: Stored | RefusedError | None) -> RefusedError | None:
+    """The error for the client, after the wait for the writer."""
+    if isinstance(outcome, Stored):
+        return None if outcome.is_saved else outcome.queue.unavailable_error()
+    return outcome
+
+
+def unsaved_queue(outcomes: Outcomes) -> "Queue | None":
+    """A queue whose writer the answer must wait for; one writer serves all queues of a group."""
+    return next((one.queue for one in outcomes.values() if isinstance(one, Stored) and not one.is_saved), None)
+
+
+def leader_for(caller: Caller, partition: SharedPartition, *errors: RefusedError | None) -> LeaderIdAndEpoch:
+    """The current leader, if an error says that the client has asked another."""
+    if any(error is not None and error.code in NOT_LEADING for error in errors):
+        return current_leader(caller.listener.context.node, *partition)
+    return NO_LEADER
+
+
+def lock_ms_of(caller: Caller, group_id: str) -> int:
+    node = caller.listener.context.node
+    configs = node.image.group_configs.get(group_id)
+    default = node.config.groups.share_lock_duration_ms
+    return default if configs is None else int(configs.get(SHARE_LOCK_DURATION, default))

@@ -1,0 +1,39 @@
+"""DeleteShareGroupOffsets 0: let a share group without workers forget topics, so that it starts there as a new one."""
+
+import asyncio
+
+from api.kafka.context import Caller
+from broker.errors import OutcomeUnknownError
+from metadata.versions import check_groups
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.delete_share_group_offsets import (
+    DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse,
+    ResponseTopic,
+)
+from wire.messages.headers import RequestHeader
+from wire.schema import NO_UUID
+
+
+def handle(
+    caller: Caller, _: RequestHeader, request: DeleteShareGroupOffsetsRequest
+) -> asyncio.Future[DeleteShareGroupOffsetsResponse]:
+    return asyncio.ensure_future(_delete(caller, request))
+
+
+async def _delete(caller: Caller, request: DeleteShareGroupOffsetsRequest) -> DeleteShareGroupOffsetsResponse:
+    node = caller.listener.context.node
+    topic_ids = {one.topic_name: node.image.topic_ids.get(one.topic_name, NO_UUID) for one in request.topics}
+    try:
+        check_groups(node.image, "a share group")
+        known = node.shares.directory.group(request.group_id).states.keys() & topic_ids.values()
+        await node.shares.directory.delete_topics(request.group_id, known, caller.identity)
+    except (RefusedError, OutcomeUnknownError) as error:
+        return DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
+    unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no offset information to delete."
+    return DeleteShareGroupOffsetsResponse(
+        responses=[
+            ResponseTopic(name, topic_id) if topic_id in known else ResponseTopic(name, topic_id, *unknown)
+            for name, topic_id in topic_ids.items()
+        ]
+    )

@@ -1,0 +1,67 @@
+"""DescribeShareGroupOffsets 0-1: the first unfinished offset of share groups in each partition.
+
+1: the lag (KIP-1226), which is -1 while a leader does not answer. As in Kafka, an unknown group has no offsets.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from api.kafka.context import Caller
+from metadata.image import Image
+from metadata.versions import check_groups
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+    RequestGroup,
+    RequestTopic,
+    ResponseGroup,
+    ResponsePartition,
+    ResponseTopic,
+)
+from wire.messages.headers import RequestHeader
+from wire.schema import NO_UUID
+
+if TYPE_CHECKING:
+    from broker.shares.directory import PartitionView
+
+UNKNOWN: Final = -1
+
+
+def handle(
+    caller: Caller, _: RequestHeader, request: DescribeShareGroupOffsetsRequest
+) -> asyncio.Future[DescribeShareGroupOffsetsResponse]:
+    return asyncio.ensure_future(_describe_all(caller, request))
+
+
+async def _describe_all(caller: Caller, request: DescribeShareGroupOffsetsRequest) -> DescribeShareGroupOffsetsResponse:
+    return DescribeShareGroupOffsetsResponse(groups=[await _describe(caller, one) for one in request.groups])
+
+
+async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
+    node, views = caller.listener.context.node, []
+    try:
+        check_groups(node.image, "a share group")
+        views = await node.shares.directory.inspect(asked.group_id)
+    except RefusedError as refused:
+        if refused.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            return ResponseGroup(asked.group_id, [], refused.code, refused.message)
+    by_topic: dict[str, dict[int, PartitionView]] = {}
+    for view in views:
+        if view.is_started:
+            by_topic.setdefault(view.state.topic_name, {})[view.partition.partition] = view
+    topics = asked.topics
+    if topics is None:
+        topics = [RequestTopic(name, list(found)) for name, found in by_topic.items()]
+    return ResponseGroup(asked.group_id, [_topic(node.image, one, by_topic.get(one.topic_name, {})) for one in topics])
+
+
+def _topic(image: Image, asked: RequestTopic, views: "dict[int, PartitionView]") -> ResponseTopic:
+    partitions = []
+    for index in asked.partitions:
+        if (view := views.get(index)) is None:
+            partitions.append(ResponsePartition(index, UNKNOWN, UNKNOWN, UNKNOWN))
+        else:
+            lag = UNKNOWN if view.progress is None else view.progress.lag
+            partitions.append(ResponsePartition(index, view.start_offset, view.state.leader_epoch, lag))
+    return ResponseTopic(asked.topic_name, image.topic_ids.get(asked.topic_name, NO_UUID), partitions)

@@ -1,0 +1,69 @@
+"""ShareAcknowledge 1-2: accept, release or reject acquired records; answered when that is stored.
+
+2: renewals of locks, and the duration of a lock in the answer (KIP-1222). Epoch -1 closes the session.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from api.kafka.context import Caller
+from api.kafka.leaders import node_endpoints
+from api.kafka.shares.acknowledgements import (
+    Outcomes,
+    acknowledge,
+    error_of,
+    leader_for,
+    lock_ms_of,
+    session_of,
+    unsaved_queue,
+)
+from broker.groups.share.state import SharedPartition
+from broker.now_or_later import NowOrLater
+from broker.shares.sessions import CLOSE_EPOCH
+from wire.errors import RefusedError
+from wire.messages.headers import RequestHeader
+from wire.messages.share_acknowledge import (
+    PartitionData,
+    ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse,
+    ShareAcknowledgeTopicResponse,
+)
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+
+def handle(caller: Caller, _: RequestHeader, request: ShareAcknowledgeRequest) -> NowOrLater[ShareAcknowledgeResponse]:
+    try:
+        session = session_of(caller, request)
+    except RefusedError as refused:
+        return ShareAcknowledgeResponse(error_code=refused.code, error_message=refused.message)
+    outcomes = acknowledge(caller, session, request)
+    if request.share_session_epoch == CLOSE_EPOCH:
+        caller.listener.context.share_sessions.close(session)
+    if (queue := unsaved_queue(outcomes)) is None:
+        return _response(caller, request, outcomes)
+    future: asyncio.Future[ShareAcknowledgeResponse] = asyncio.get_running_loop().create_future()
+    queue.writer.call_when_saved(
+        lambda: None if future.done() else future.set_result(_response(caller, request, outcomes))
+    )
+    return future
+
+
+def _response(caller: Caller, request: ShareAcknowledgeRequest, outcomes: Outcomes) -> ShareAcknowledgeResponse:
+    by_topic: dict[UUID, list[PartitionData]] = {}
+    leaders = []
+    for topic in request.topics:
+        found = by_topic.setdefault(topic.topic_id, [])
+        for one in topic.partitions:
+            partition = SharedPartition(topic.topic_id, one.partition_index)
+            if (error := error_of(outcomes.get(partition))) is None:
+                found.append(PartitionData(one.partition_index))
+            else:
+                leaders.append(leader := leader_for(caller, partition, error))
+                found.append(PartitionData(one.partition_index, error.code, error.message, leader))
+    return ShareAcknowledgeResponse(
+        acquisition_lock_timeout_ms=lock_ms_of(caller, request.group_id or ""),
+        responses=[ShareAcknowledgeTopicResponse(topic_id, found) for topic_id, found in by_topic.items()],
+        node_endpoints=node_endpoints(caller.listener, leaders) if leaders else [],
+    )

@@ -1,0 +1,272 @@
+"""ShareFetch 1-2: acknowledge earlier records, and acquire new ones from the partitions of a share session.
+
+2: renewals, with which nothing is acquired (KIP-1222), and the mode `record_limit` (KIP-1206). In both modes a fetch
+gets no more than `MaxRecords`. It is answered at its first record, whatever `MinBytes` says, since a lock would run
+while it waits. The answer leaves when the state with its acknowledgements and its records is stored.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from api.kafka.context import Caller
+from api.kafka.leaders import NO_LEADER, NOT_LEADING, node_endpoints
+from api.kafka.shares.acknowledgements import (
+    acknowledge,
+    error_of,
+    leader_for,
+    lock_ms_of,
+    queue_of,
+    session_of,
+    unsaved_queue,
+)
+from broker.access.quota_usage import quota_client
+from broker.groups.share.state import SharedPartition
+from broker.now_or_later import NowOrLater
+from broker.shares.budget import Budget
+from broker.shares.sessions import CLOSE_EPOCH, ShareSession
+from metadata.access.client_quotas import QuotaKey
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.headers import RequestHeader
+from wire.messages.share_fetch import (
+    AcquiredRecords,
+    PartitionData,
+    ShareFetchableTopicResponse,
+    ShareFetchRequest,
+    ShareFetchResponse,
+)
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from broker.shares.jobs import Acquired
+    from broker.shares.queue import Queue
+
+SESSION_PARTITIONS_MAX: Final = 10_000
+READS: Final = QuotaKey.CONSUMER_BYTE_RATE
+_CODES: Final = {
+    ErrorCode.GROUP_ID_NOT_FOUND: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.LEADER_NOT_AVAILABLE: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+}
+"""Java's consumer fails at any code of a partition that it does not expect."""
+
+
+def handle(caller: Caller, header: RequestHeader, request: ShareFetchRequest) -> NowOrLater[ShareFetchResponse]:
+    try:
+        session = session_of(caller, request)
+        _update_partitions(caller, session, request)
+    except RefusedError as refused:
+        answer = ShareFetchResponse(error_code=refused.code, error_message=refused.message)
+        if refused.code is not ErrorCode.SHARE_SESSION_LIMIT_REACHED:
+            return answer
+        wait_ms = min(request.max_wait_ms, caller.listener.context.settings.fetch_wait_ms_max)
+        return asyncio.ensure_future(asyncio.sleep(wait_ms / 1000, answer))  # the client asks again at once
+    return _ShareFetch(caller, header, request, session).begin()
+
+
+def _update_partitions(caller: Caller, session: ShareSession, request: ShareFetchRequest) -> None:
+    for topic in request.topics:
+        for one in topic.partitions:
+            session.partitions.setdefault(SharedPartition(topic.topic_id, one.partition_index), None)
+    for forgotten in request.forgotten_topics_data:
+        for index in forgotten.partitions:
+            session.partitions.pop(SharedPartition(forgotten.topic_id, index), None)
+    if len(session.partitions) > SESSION_PARTITIONS_MAX:
+        caller.listener.context.share_sessions.close(session)
+        raise RefusedError(ErrorCode.INVALID_REQUEST, f"a share session may have {SESSION_PARTITIONS_MAX} partitions")
+
+
+class _ShareFetch:
+    """One request: it acquires or waits for records, then waits for the writer of the group, then answers."""
+
+    __slots__ = (
+        "_acquired",
+        "_caller",
+        "_client_id",
+        "_errors",
+        "_future",
+        "_is_waiting",
+        "_outcomes",
+        "_queues",
+        "_request",
+        "_session",
+        "_timer",
+    )
+
+    def __init__(
+        self, caller: Caller, header: RequestHeader, request: ShareFetchRequest, session: ShareSession
+    ) -> None:
+        self._caller = caller
+        self._client_id = header.client_id
+        self._request = request
+        self._session = session
+        self._outcomes = acknowledge(caller, session, request)
+        self._queues: list[Queue] = []
+        self._errors: dict[SharedPartition, RefusedError] = {}
+        self._acquired: dict[SharedPartition, tuple[Queue, Acquired, int]] = {}
+        self._future: asyncio.Future[ShareFetchResponse] = asyncio.get_running_loop().create_future()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_waiting = True
+
+    def begin(self) -> NowOrLater[ShareFetchResponse]:
+        request, session, context = self._request, self._session, self._caller.listener.context
+        if request.share_session_epoch == CLOSE_EPOCH:
+            context.share_sessions.close(session)
+        elif request.max_records > 0 and not request.is_renew_ack:
+            self._find_queues()
+        session.fetches[self] = None
+        wait_ms = 0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max)
+        may_acquire = self._acquire()
+        has_moved = any(error.code in NOT_LEADING for error in self._errors.values())
+        if self._acquired or has_moved or wait_ms <= 0 or not self._queues:
+            self.stop_waiting()
+        else:
+            self._timer = self._future.get_loop().call_later(wait_ms / 1000, self.stop_waiting)
+            for queue in self._queues if may_acquire else ():
+                queue.add_waiter(self)
+        return self._future.result() if self._future.done() else self._future
+
+    def _find_queues(self) -> None:
+        caller, session = self._caller, self._session
+        is_checked = not caller.listener.context.node.authorizer.is_off
+        for partition, known in session.partitions.items():
+            if known is not None and known.is_open and known.leads and not is_checked:
+                self._queues.append(known)
+                continue
+            try:
+                queue = session.partitions[partition] = queue_of(caller, session, partition)
+                self._queues.append(queue)
+            except RefusedError as refused:
+                self._errors[partition] = refused
+        if self._queues:
+            session.turn = first = (session.turn + 1) % len(self._queues)
+            self._queues = self._queues[first:] + self._queues[:first]
+
+    # ---- acquiring
+
+    def _acquire(self) -> bool:
+        """Take what is there; False if the client must not get records now."""
+        budget = None
+        for queue in self._queues:
+            if queue.has_work():
+                if budget is None and (budget := self._budget()) is None:
+                    return False
+                if budget.records <= 0:
+                    break
+                if not self._may_read(queue):
+                    return False
+                if (one := queue.acquire(self._session.member_id, queue.settings.lock_ms, budget)) is not None:
+                    self._acquired[queue.partition] = queue, one, queue.sequence
+                    self._session.locked[queue.partition] = queue
+        return True
+
+    def _may_read(self, queue: "Queue") -> bool:
+        """Whether the client still has its right, which may have ended while it waited."""
+        try:
+            self._caller.listener.context.read_rights.check(self._caller.identity, queue.partition.topic_id)
+        except RefusedError as refused:
+            self._errors[queue.partition] = refused
+            return False
+        return True
+
+    def _budget(self) -> Budget | None:
+        """None if the client is above its quota, or the answers of other clients take all memory."""
+        request, context = self._request, self._caller.listener.context
+        if context.bytes_in_flight.answers.must_wait:
+            return None
+        max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max, context.bytes_in_flight.answer_bytes_max)
+        if (usage := context.node.quota_usage).is_active:
+            client = quota_client(self._caller.identity, self._client_id)
+            if excess_ms := usage.excess_ms(READS, client):
+                self._caller.throttle.wait(excess_ms)
+                return None
+            max_bytes = min(max_bytes, usage.burst(READS, client))
+        return Budget(request.max_records, max_bytes)
+
+    def on_work(self) -> int:
+        if self._future.cancelled():
+            self.give_back()
+            return 0
+        errors_count = len(self._errors)
+        if not self._acquire():
+            self._leave_queues()
+        has_moved = any(one.error and one.error.code is not ErrorCode.GROUP_ID_NOT_FOUND for one in self._queues)
+        if self._acquired or has_moved or len(self._errors) > errors_count:
+            self.stop_waiting()
+        return 0
+
+    def _leave_queues(self) -> None:
+        for queue in self._queues:
+            queue.waiters.pop(self, None)
+
+    # ---- answering
+
+    def stop_waiting(self) -> None:
+        if not self._is_waiting:
+            return
+        self._is_waiting = False
+        if self._timer is not None:
+            self._timer.cancel()
+            self._leave_queues()
+        unsaved = next((one[0] for one in self._acquired.values()), None) or unsaved_queue(self._outcomes)
+        if unsaved is None:
+            self._answer()
+        else:
+            unsaved.writer.call_when_saved(self._answer)
+
+    def give_back(self) -> None:
+        for queue, acquired, _ in self._acquired.values():
+            queue.give_back(acquired)
+        self._acquired.clear()
+        self.stop_waiting()
+
+    def _answer(self) -> None:
+        del self._session.fetches[self]
+        if self._future.cancelled():
+            self.give_back()
+            return
+        errors, caller = self._errors, self._caller
+        errors.update((queue.partition, queue.error) for queue in self._queues if queue.error is not None)
+        named = (SharedPartition(t.topic_id, one.partition_index) for t in self._request.topics for one in t.partitions)
+        by_topic: dict[UUID, list[PartitionData]] = {}
+        for partition in dict.fromkeys((*named, *self._acquired, *errors)):
+            by_topic.setdefault(partition.topic_id, []).append(self._partition_data(partition))
+        leaders = [
+            one.current_leader for found in by_topic.values() for one in found if one.current_leader != NO_LEADER
+        ]
+        self._future.set_result(
+            ShareFetchResponse(
+                acquisition_lock_timeout_ms=lock_ms_of(caller, self._session.group_id),
+                responses=[ShareFetchableTopicResponse(topic_id, found) for topic_id, found in by_topic.items()],
+                node_endpoints=node_endpoints(caller.listener, leaders) if leaders else [],
+            )
+        )
+
+    def _partition_data(self, partition: SharedPartition) -> PartitionData:
+        error, failure = self._errors.get(partition), error_of(self._outcomes.get(partition))
+        acquired = self._deliver(partition)
+        return PartitionData(
+            partition.partition,
+            ErrorCode.NONE if error is None else _CODES.get(error.code, error.code),
+            None if error is None else error.message,
+            ErrorCode.NONE if failure is None else failure.code,
+            None if failure is None else failure.message,
+            NO_LEADER if error is None and failure is None else leader_for(self._caller, partition, error, failure),
+            b"" if acquired is None else acquired.batches,
+            []
+            if acquired is None
+            else [AcquiredRecords(first, end - 1, count) for first, end, count in acquired.spans],
+        )
+
+    def _deliver(self, partition: SharedPartition) -> "Acquired | None":
+        """The partition's records, if their state is stored."""
+        if (taken := self._acquired.get(partition)) is None:
+            return None
+        queue, acquired, sequence = taken
+        if not (queue.is_open and queue.is_saved(sequence)):
+            queue.give_back(acquired)
+            return None
+        queue.deliver(acquired)
+        if (usage := self._caller.listener.context.node.quota_usage).is_active:
+            client = quota_client(self._caller.identity, self._client_id)
+            self._caller.throttle.wait(usage.charge(READS, client, sum(map(len, acquired.batches))))
+        return acquired

@@ -1,0 +1,318 @@
+"""The share groups of one coordinator: heartbeats of members, reads and writes of leaders, resets and deletions.
+
+Pure; a part of `GroupCoordinator`. Each method answers its call when the log has committed all that the answer reveals,
+or with a `RefusedError` or an `ErrorCode`. Invariant (Q1, Q3): a state is written only by the last leader that has
+opened it, in the order of that leader's writes, and not at all after a reset.
+
+An epoch is at least the `position`, which is the end of the coordinator's log. So it never repeats, also not in a group
+that is deleted and made again.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import wraps
+from typing import Concatenate, Final, NamedTuple, ParamSpec
+from uuid import UUID
+
+from msgspec import structs
+
+from broker.coordination.effects import Call, Now
+from broker.groups.context import GroupContext
+from broker.groups.share.group import HTTP_IDLE_MS, Assigned, ShareGroup, ShareMember
+from broker.groups.share.settings import Presets
+from broker.groups.share.state import Opened, SavedShare, SharedPartition, ShareState
+from metadata.group_configs import SHARE_HEARTBEAT_INTERVAL
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.share_group_heartbeat import (
+    Assignment,
+    ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
+    TopicPartitions,
+)
+
+JOIN_EPOCH: Final = 0
+LEAVE_EPOCH: Final = -1
+STARTING_INTERVAL_MS: Final = 100
+"""The heartbeat interval while leaders choose where the group starts in a new topic."""
+WAITING_INTERVAL_MS: Final = 500
+"""That of a member without partitions, or with some whose leader has not chosen yet."""
+NAME_SHOWN_MAX: Final = 249
+
+Arguments = ParamSpec("Arguments")
+
+
+class Heartbeat(NamedTuple):
+    request: ShareGroupHeartbeatRequest
+    client_id: str
+    client_host: str
+
+
+def _answered(
+    method: "Callable[Concatenate[ShareCoordinator, Arguments], object]",
+) -> "Callable[Concatenate[ShareCoordinator, Call, Arguments], None]":
+    """Answer a call with the method's result once the log has committed it; it refuses before it changes anything."""
+
+    @wraps(method)
+    def answer(self: "ShareCoordinator", call: Call, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> None:
+        effects = self.context.effects
+        try:
+            result = method(self, *args, **kwargs)
+        except RefusedError as refused:
+            result = refused
+        self.context.journal.when_committed(lambda code: effects.answer(call, code or (result,)))
+
+    return answer
+
+
+class ShareCoordinator:
+    """An answer is an error code, or a tuple with the result or the refusal."""
+
+    def __init__(self, context: GroupContext) -> None:
+        self.context = context
+        self.groups: dict[str, ShareGroup] = {}
+        """All share groups among `GroupContext.groups`."""
+        self.unstarted: dict[str, None] = {}
+        """The groups with new partitions, for the driver to take: their leaders must choose where they start."""
+
+    def on_loaded(self) -> None:
+        self.groups = {name: group for name, group in self.context.groups.items() if isinstance(group, ShareGroup)}
+
+    def _find(self, group_id: str) -> ShareGroup | None:
+        """The share group; raises RefusedError if the id is that of another kind of group."""
+        if (group := self.groups.get(group_id)) is None and group_id in self.context.groups:
+            kind = self.context.groups[group_id].type
+            reason = f"group {group_id[:NAME_SHOWN_MAX]!r} is a {kind} group, not a share group: use another name"
+            raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, reason)
+        return group
+
+    def require(self, group_id: str) -> ShareGroup:
+        """The share group; raises RefusedError(GROUP_ID_NOT_FOUND)."""
+        if (group := self._find(group_id)) is None:
+            raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no share group {group_id[:NAME_SHOWN_MAX]!r}")
+        return group
+
+    def _find_or_add(self, group_id: str, now: Now) -> ShareGroup:
+        if (group := self._find(group_id)) is None:
+            group = ShareGroup(group_id, self.context, wall_ms=now.wall_ms)
+            self._put(group_id, group)
+            self.context.journal.write((), lambda _: self._put(group_id, None))
+            group.raise_epoch()
+        return group
+
+    def _put(self, group_id: str, group: ShareGroup | None) -> None:
+        if group is None:
+            del self.groups[group_id], self.context.groups[group_id]
+        else:
+            self.groups[group_id] = self.context.groups[group_id] = group
+
+    # ---- members
+
+    @_answered
+    def heartbeat(self, heartbeat: Heartbeat, now: Now) -> ShareGroupHeartbeatResponse:
+        request = heartbeat.request
+        _check_heartbeat(request)
+        member_id, epoch = request.member_id, request.member_epoch
+        if epoch == JOIN_EPOCH:
+            return self._update(*self._join(heartbeat, now), request, now)
+        group = self._find(request.group_id)
+        member = None if group is None else group.members.get(member_id)
+        if group is None or member is None:
+            raise RefusedError(ErrorCode.UNKNOWN_MEMBER_ID, "the share group has no such member: join with epoch 0")
+        if epoch == LEAVE_EPOCH:
+            group.remove_member(member_id, now)
+            return ShareGroupHeartbeatResponse(member_id=member_id, member_epoch=LEAVE_EPOCH)
+        if epoch not in (member.epoch, member.previous_epoch):
+            reason = f"the member has epoch {member.epoch}, not {epoch}: join with epoch 0"
+            raise RefusedError(ErrorCode.FENCED_MEMBER_EPOCH, reason)
+        return self._update(group, member, request, now)
+
+    def _join(self, heartbeat: Heartbeat, now: Now) -> tuple[ShareGroup, ShareMember]:
+        request, members_max = heartbeat.request, self.context.settings.members_max
+        group = self._find_or_add(request.group_id, now)
+        if group.members.get(request.member_id) is None and len(group.members) >= members_max:
+            reason = f"the share group has {members_max} members, which is group.max.size"
+            raise RefusedError(ErrorCode.GROUP_MAX_SIZE_REACHED, reason)
+        if group.presets is None:
+            group.set_presets({})
+            self.unstarted[group.group_id] = None
+        return group, group.new_member(request.member_id, heartbeat.client_id, heartbeat.client_host)
+
+    def _update(
+        self, group: ShareGroup, member: ShareMember, request: ShareGroupHeartbeatRequest, now: Now
+    ) -> ShareGroupHeartbeatResponse:
+        names, member_id = request.subscribed_topic_names, request.member_id
+        topics = member.topics if names is None else tuple(sorted(set(names)))
+        rack_id = member.rack_id if request.rack_id is None else request.rack_id
+        has_changed = request.member_epoch == JOIN_EPOCH or (topics, rack_id) != (member.topics, member.rack_id)
+        if has_changed:
+            member = replace(member, topics=topics, rack_id=rack_id)
+            group.put_member(member_id, member, now)
+        interval_ms = self._add_topics(group, topics, is_new=has_changed)
+        assigned = group.assignment_for(member)
+        if has_changed or assigned != member.assigned:
+            member = replace(member, epoch=group.raise_epoch(), previous_epoch=request.member_epoch, assigned=assigned)
+            group.put_member(member_id, member, now)
+            group.write_member(member_id, with_metadata=has_changed)
+        group.renew_session(member_id, now)
+        sends_assignment = names is not None or request.member_epoch != member.epoch
+        return ShareGroupHeartbeatResponse(
+            member_id=member_id,
+            member_epoch=member.epoch,
+            heartbeat_interval_ms=interval_ms if assigned else min(interval_ms, WAITING_INTERVAL_MS),
+            assignment=_assignment(assigned) if sends_assignment else None,
+        )
+
+    def _add_topics(self, group: ShareGroup, names: Iterable[str], *, is_new: bool) -> int:
+        """Let the group read those of the topics that exist; returns the member's heartbeat interval."""
+        context = self.context
+        interval_ms = context.number(
+            group.group_id, SHARE_HEARTBEAT_INTERVAL, context.settings.share_heartbeat_interval_ms
+        )
+        interval_ms = min(interval_ms, max(1, group.session_timeout_ms // 2))
+        for topic in filter(None, map(context.image().topic, names)):
+            is_added = group.add_topic(topic)
+            if len(group.started_partitions(topic.topic_id)) < len(topic.partitions):
+                self.unstarted[group.group_id] = None
+                interval_ms = min(interval_ms, STARTING_INTERVAL_MS if is_added or is_new else WAITING_INTERVAL_MS)
+        return interval_ms
+
+    # ---- HTTP workers
+
+    @_answered
+    def enlist(self, group_id: str, topic_ids: Iterable[UUID], presets: Presets | None, now: Now) -> Presets | None:
+        """See `EnlistWorkers`."""
+        group, topics = self._find(group_id), self.context.image().topics
+        if not all(topic_id in topics for topic_id in topic_ids):
+            raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, "the group's coordinator does not know a topic yet")
+        if group is None or group.presets is None:
+            if presets is None:
+                return None
+            group = self._find_or_add(group_id, now)
+            group.set_presets(presets)
+        for topic_id in topic_ids:
+            group.add_topic(topics[topic_id])
+        self.unstarted[group_id] = None
+        return group.presets
+
+    # ---- leaders
+
+    @_answered
+    def open(self, group_id: str, partition: SharedPartition, leader: tuple[UUID, int], position: int) -> Opened:
+        """See `OpenShare`; `leader`: the quorum id and the leader epoch."""
+        group, (quorum_id, leader_epoch) = self.require(group_id), leader
+        if partition.topic_id not in group.states:
+            raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"share group {group_id!r} does not read this topic")
+        if (topic := self.context.image().topics.get(partition.topic_id)) is not None:
+            group.add_topic(topic)
+        if (state := group.state_of(partition)) is None:
+            raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the coordinator does not know the partition yet")
+        if state.quorum_id == quorum_id and leader_epoch < state.leader_epoch:
+            reason = f"leader epoch {leader_epoch} has ended, a leader of epoch {state.leader_epoch} serves the group"
+            raise RefusedError(ErrorCode.FENCED_LEADER_EPOCH, reason)
+        state = structs.replace(
+            state,
+            epoch=max(position, state.epoch + 1),
+            quorum_id=quorum_id,
+            leader_epoch=leader_epoch,
+            log_epoch=state.log_epoch if state.quorum_id == quorum_id else -1,
+        )
+        group.put_state(partition, state)
+        return Opened(state, group.presets)
+
+    @_answered
+    def save(self, group_id: str, shares: Sequence[SavedShare], now: Now) -> list[bool]:
+        """See `SaveShares`."""
+        group, outcomes = self.groups.get(group_id), []
+        for partition, state, http_use in shares:
+            stored = None if group is None else group.state_of(partition)
+            is_current = stored is not None and stored.epoch == state.epoch
+            outcomes.append(is_current)
+            if group is not None and stored is not None and is_current and state.sequence >= stored.sequence:
+                group.put_state(partition, state)  # also an equal one: the write proves that this coordinator leads
+                group.note_http_use(partition, http_use, now)
+        return outcomes
+
+    # ---- operators
+
+    def check_unused(self, group_id: str, now: Now) -> None:
+        """Raise RefusedError if the group has members or HTTP workers, or is of another kind."""
+        if (group := self._find(group_id)) is None:
+            return
+        shown = f"share group {group_id[:NAME_SHOWN_MAX]!r}"
+        if count := len(group.members):
+            have = "a member" if count == 1 else f"{count} members"
+            raise RefusedError(ErrorCode.NON_EMPTY_GROUP, f"{shown} has {have}: stop its workers first")
+        if group.has_http_workers(now):
+            reason = (
+                f"{shown} has workers over HTTP: stop them, and wait until their locks have ended and their last "
+                f"request for records is {HTTP_IDLE_MS // 1000} s old"
+            )
+            raise RefusedError(ErrorCode.NON_EMPTY_GROUP, reason)
+
+    @_answered
+    def reset(
+        self,
+        group_id: str,
+        states: Mapping[SharedPartition, ShareState],
+        presets: Presets | None,
+        position: int,
+        now: Now,
+    ) -> None:
+        """Start again with these states, which have no locks; makes the group if there is none.
+
+        Only a group without presets gets `presets`.
+        """
+        self.check_unused(group_id, now)
+        image = self.context.image()
+        if not all(image.partition(*partition) for partition in states):
+            raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic has been deleted meanwhile")
+        group = self._find_or_add(group_id, now)
+        if group.presets is None and presets is not None:
+            group.set_presets(presets)
+        for topic_id in dict.fromkeys(partition.topic_id for partition in states):
+            group.add_topic(image.topics[topic_id])
+        for partition, state in states.items():
+            old = group.states[partition.topic_id][partition.partition]
+            epoch = max(position, old.epoch + 1)
+            kept = {"topic_name": old.topic_name, "quorum_id": old.quorum_id, "leader_epoch": old.leader_epoch}
+            group.put_state(partition, structs.replace(state, epoch=epoch, reset_epoch=epoch, **kept))
+
+    @_answered
+    def delete_topics(self, group_id: str, topic_ids: Iterable[UUID], now: Now) -> None:
+        """Let the group forget topics."""
+        self.check_unused(group_id, now)
+        group = self.require(group_id)
+        for topic_id in topic_ids:
+            group.remove_topic(topic_id)
+
+    @_answered
+    def delete(self, group_id: str, now: Now) -> None:
+        self.check_unused(group_id, now)
+        group = self.require(group_id)
+        self._put(group_id, None)
+        self.context.journal.write(group.tombstones(), lambda _: self._put(group_id, group))
+
+    def follow_topics(self, group: ShareGroup) -> None:
+        """Delete the states of deleted topics (S17), and add those of new partitions."""
+        topics = self.context.image().topics
+        for topic_id in list(group.states) if self.groups.get(group.group_id) is group else ():
+            if topic_id in topics:
+                group.add_topic(topics[topic_id])
+            else:
+                group.remove_topic(topic_id)
+
+
+def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
+    reason = None
+    if not request.group_id.strip() or not request.member_id.strip():
+        reason = "GroupId and MemberId can't be empty"
+    elif request.member_epoch < LEAVE_EPOCH:
+        reason = f"MemberEpoch {request.member_epoch} is invalid"
+    elif request.member_epoch == JOIN_EPOCH and not request.subscribed_topic_names:
+        reason = "SubscribedTopicNames must be set in the first request"
+    if reason is not None:
+        raise RefusedError(ErrorCode.INVALID_REQUEST, reason)
+
+
+def _assignment(assigned: Assigned) -> Assignment:
+    return Assignment([TopicPartitions(topic_id, list(partitions)) for topic_id, partitions in assigned.items()])

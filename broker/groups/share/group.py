@@ -1,0 +1,343 @@
+"""A share group at its coordinator: its members, its presets, and the stored state of its partitions.
+
+Pure. Every change is made in memory and handed to the journal with its undoing. A member gets all partitions of its
+topics, so that any free worker gets the next job; only in a large group it gets a part of them. Invariants:
+- a partition is assigned only when the offset at which the group starts there is stored;
+- a topic that the group reads has a state for its last partition, so that later partitions are known to be new.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, Self
+from uuid import UUID
+
+from broker.coordination.effects import LogRecord, Now
+from broker.groups.context import GroupContext
+from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState, GroupType
+from broker.groups.kind import Kind, KindRecord, kind_record
+from broker.groups.offsets import OffsetsToCommit, TopicPartition
+from broker.groups.share import records
+from broker.groups.share.settings import Presets
+from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState
+from metadata.group_configs import SHARE_SESSION_TIMEOUT
+from metadata.image import Topic
+from wire.errors import ErrorCode
+
+PROTOCOL_TYPE: Final = "share"
+ASSIGNOR: Final = "simple"
+PAIRS_MAX: Final = 10_000
+"""The most pairs of member and partition in one topic, unless that would leave one of them without a pair."""
+HTTP_IDLE_MS: Final = 30_000
+"""For so long after an acquire over HTTP the group counts as in use."""
+
+Assigned = dict[UUID, tuple[int, ...]]
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class ShareMember(GroupMember):
+    """A change makes a new object."""
+
+    rack_id: str | None
+    topics: tuple[str, ...]
+    """The names to which it is subscribed, sorted."""
+    epoch: int
+    previous_epoch: int
+    assigned: Assigned
+
+
+class Members:
+    def __init__(self) -> None:
+        self._by_id: dict[str, ShareMember] = {}
+        self._by_topic: dict[str, set[str]] = {}
+        self._ranks: dict[str, dict[str, int]] = {}
+
+    def __len__(self) -> int:
+        return len(self._by_id)
+
+    def __iter__(self) -> Iterator[ShareMember]:
+        return iter(self._by_id.values())
+
+    def get(self, member_id: str) -> ShareMember | None:
+        return self._by_id.get(member_id)
+
+    @property
+    def topics(self) -> Collection[str]:
+        return self._by_topic.keys()
+
+    def put(self, member_id: str, member: ShareMember | None) -> None:
+        """Add, replace or remove a member."""
+        former = self._by_id.pop(member_id, None)
+        before, after = {*(former.topics if former else ())}, {*(member.topics if member else ())}
+        for name in before - after:
+            self._by_topic[name].remove(member_id)
+            if not self._by_topic[name]:
+                del self._by_topic[name]
+        for name in after - before:
+            self._by_topic.setdefault(name, set()).add(member_id)
+        for name in before ^ after:
+            self._ranks.pop(name, None)
+        if member is not None:
+            self._by_id[member_id] = member
+
+    def part_of(self, member_id: str, name: str, partitions: tuple[int, ...]) -> tuple[int, ...]:
+        """The member's partitions of a topic to which it is subscribed."""
+        members_count, count = len(self._by_topic[name]), len(partitions)
+        own_count = max(PAIRS_MAX // members_count, -(-count // members_count))
+        if own_count >= count:
+            return partitions
+        if name not in self._ranks:
+            self._ranks[name] = {one: rank for rank, one in enumerate(sorted(self._by_topic[name]))}
+        first = self._ranks[name][member_id] * count // members_count
+        return partitions[: max(0, first + own_count - count)] + partitions[first : first + own_count]
+
+
+class ShareGroup(Group):
+    type = GroupType.SHARE
+    expires = False
+    members: Members
+
+    def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
+        super().__init__(group_id, wall_ms=wall_ms)
+        self.members = Members()
+        self.protocol_type = PROTOCOL_TYPE
+        self.stored_count = 1
+        self.presets: Presets | None = None
+        """None until its first member or HTTP worker."""
+        self.states: dict[UUID, dict[int, ShareState]] = {}
+        """By topic and partition."""
+        self._context = context
+        self._journal = context.journal
+        self._started: dict[UUID, tuple[int, ...]] = {}
+        self._http_used_ms: float | None = None
+        self._http_locks_end_ms: dict[SharedPartition, float] = {}
+
+    @classmethod
+    def load(cls, group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now: Now) -> Self:
+        group = cls(group_id, context, wall_ms=now.wall_ms)
+        assignments = {
+            key.member_id: value
+            for key, value in loaded
+            if isinstance(key, records.ShareGroupCurrentMemberAssignmentKey)
+        }
+        for key, value in loaded:
+            if isinstance(key, records.ShareGroupMetadataKey):
+                group.generation_id = max(group.generation_id, value.epoch)
+            elif isinstance(key, records.SharePresetsKey):
+                group.presets = {one.name: one.value for one in value.presets}
+            elif isinstance(key, records.ShareStateKey):
+                group.states.setdefault(key.topic_id, {})[key.partition] = value
+                locked_ms = max((one.wait_ms for one in value.ranges if one.state == RecordState.ACQUIRED), default=0)
+                group.note_http_use(SharedPartition(key.topic_id, key.partition), HttpUse(None, locked_ms), now)
+            elif isinstance(key, records.ShareGroupMemberMetadataKey):
+                current = assignments.get(key.member_id) or records.ShareGroupCurrentMemberAssignmentValue()
+                member = replace(
+                    group.new_member(key.member_id, value.client_id, value.client_host),
+                    rack_id=value.rack_id,
+                    topics=tuple(value.subscribed_topic_names),
+                    epoch=current.member_epoch,
+                    previous_epoch=current.previous_member_epoch,
+                    assigned={one.topic_id: tuple(one.partitions) for one in current.assigned_partitions},
+                )
+                group.members.put(key.member_id, member)
+                group.generation_id = max(group.generation_id, member.epoch)
+        group.state = GroupState.STABLE if len(group.members) else GroupState.EMPTY
+        return group
+
+    # ---- members
+
+    @property
+    def session_timeout_ms(self) -> int:
+        context = self._context
+        return context.number(self.group_id, SHARE_SESSION_TIMEOUT, context.settings.share_session_timeout_ms)
+
+    def new_member(self, member_id: str, client_id: str, client_host: str) -> ShareMember:
+        return ShareMember(
+            member_id=member_id,
+            instance_id=None,
+            client_id=client_id,
+            client_host=client_host,
+            session_timeout_ms=self.session_timeout_ms,
+            rebalance_timeout_ms=0,
+            rack_id=None,
+            topics=(),
+            epoch=0,
+            previous_epoch=0,
+            assigned={},
+        )
+
+    def put_member(self, member_id: str, member: ShareMember | None, now: Now) -> None:
+        """Add, replace or remove a member; its records are written by `write_member`."""
+        former = self.members.get(member_id)
+        self._set_member(member_id, member, now)
+        self._journal.write((), lambda later: self._set_member(member_id, former, later))
+
+    def _set_member(self, member_id: str, member: ShareMember | None, now: Now) -> None:
+        self.members.put(member_id, member)
+        state = GroupState.STABLE if len(self.members) else GroupState.EMPTY
+        if state is not self.state:
+            self.state, self.state_since_ms = state, now.wall_ms
+        if member is None:
+            self._context.effects.deadlines.clear(Deadline(Event.SESSION, self.group_id, member_id))
+        else:
+            self.renew_session(member_id, now)
+
+    def write_member(self, member_id: str, *, with_metadata: bool = True) -> None:
+        member, metadata, current = self.members.get(member_id), None, None
+        if member is not None:
+            metadata = records.ShareGroupMemberMetadataValue(
+                member.rack_id, member.client_id, member.client_host, list(member.topics)
+            )
+            assigned = [records.TopicPartitions(topic_id, list(own)) for topic_id, own in member.assigned.items()]
+            current = records.ShareGroupCurrentMemberAssignmentValue(member.epoch, member.previous_epoch, 0, assigned)
+        if with_metadata:
+            self._journal.write([kind_record(records.ShareGroupMemberMetadataKey(self.group_id, member_id), metadata)])
+        self._journal.write(
+            [kind_record(records.ShareGroupCurrentMemberAssignmentKey(self.group_id, member_id), current)]
+        )
+
+    def remove_member(self, member_id: str, now: Now) -> None:
+        self.put_member(member_id, None, now)
+        self.write_member(member_id)
+        self.raise_epoch()
+
+    def raise_epoch(self) -> int:
+        """Raise the group's epoch; a refused write leaves a gap."""
+        self.generation_id += 1
+        value = records.ShareGroupMetadataValue(self.generation_id)
+        self._journal.write([kind_record(records.ShareGroupMetadataKey(self.group_id), value)])
+        return self.generation_id
+
+    def assignment_for(self, member: ShareMember) -> Assigned:
+        """The partitions that a member of the group should have now."""
+        topic_ids, assigned = self._context.image().topic_ids, {}
+        for name in member.topics:
+            if (topic_id := topic_ids.get(name)) is not None and (started := self.started_partitions(topic_id)):
+                assigned[topic_id] = self.members.part_of(member.member_id, name, started)
+        return assigned
+
+    # ---- states
+
+    def started_partitions(self, topic_id: UUID) -> tuple[int, ...]:
+        """The partitions in which the group has an offset."""
+        if topic_id not in self._started and topic_id in self.states:
+            states = self.states[topic_id].items()
+            self._started[topic_id] = tuple(sorted(one for one, state in states if state.next_offset != NOT_STARTED))
+        return self._started.get(topic_id, ())
+
+    def partitions(self) -> list[tuple[SharedPartition, ShareState]]:
+        """All states, sorted by the name of the topic and by partition."""
+        found = [
+            (SharedPartition(key, one), state) for key, states in self.states.items() for one, state in states.items()
+        ]
+        return sorted(found, key=lambda one: (one[1].topic_name, one[0].partition))
+
+    def state_of(self, partition: SharedPartition) -> ShareState | None:
+        states = self.states.get(partition.topic_id)
+        return None if states is None else states.get(partition.partition)
+
+    def add_topic(self, topic: Topic) -> bool:
+        """Give each partition of the topic a state; returns whether one was missing.
+
+        Partitions that were added since the group began to read the topic start at 0.
+        """
+        states = self.states.get(topic.topic_id, {})
+        if len(states) >= len(topic.partitions):
+            return False
+        known_count = max(states, default=len(topic.partitions)) + 1
+        for index in reversed(range(len(topic.partitions))):
+            if index not in states:
+                state = ShareState(topic.name, next_offset=NOT_STARTED if index < known_count else 0)
+                self.put_state(SharedPartition(topic.topic_id, index), state)
+        return True
+
+    def remove_topic(self, topic_id: UUID) -> None:
+        for index in sorted(self.states.get(topic_id, ())):
+            self.put_state(SharedPartition(topic_id, index), None)
+
+    def put_state(self, partition: SharedPartition, state: ShareState | None) -> None:
+        former = self._set_state(partition, state)
+
+        def undo(_: Now) -> None:
+            self._set_state(partition, former)
+
+        self._journal.write([kind_record(records.ShareStateKey(self.group_id, *partition), state)], undo)
+
+    def _set_state(self, partition: SharedPartition, state: ShareState | None) -> ShareState | None:
+        topic_id, index = partition
+        states = self.states.setdefault(topic_id, {})
+        former = states.pop(index, None)
+        if state is not None:
+            states[index] = state
+        else:
+            self._http_locks_end_ms.pop(partition, None)
+            if not states:
+                del self.states[topic_id]
+        if former is None or state is None or NOT_STARTED in (former.next_offset, state.next_offset):
+            self._started.pop(topic_id, None)
+        return former
+
+    def set_presets(self, presets: Presets) -> None:
+        """Store the presets of a group that has none yet."""
+
+        def undo(_: Now) -> None:
+            self.presets = None
+
+        self.presets = presets
+        value = records.SharePresetsValue([records.Preset(name, text) for name, text in presets.items()])
+        self._journal.write([kind_record(records.SharePresetsKey(self.group_id), value)], undo)
+
+    # ---- HTTP workers
+
+    def note_http_use(self, partition: SharedPartition, use: HttpUse, now: Now) -> None:
+        """Take a leader's report."""
+        if use.idle_ms is not None:
+            used_ms = now.monotonic_ms - use.idle_ms
+            self._http_used_ms = used_ms if self._http_used_ms is None else max(self._http_used_ms, used_ms)
+        if use.locked_ms:
+            self._http_locks_end_ms[partition] = now.monotonic_ms + use.locked_ms
+        else:
+            self._http_locks_end_ms.pop(partition, None)
+
+    def has_http_workers(self, now: Now) -> bool:
+        """Whether one holds a lock or has asked for records of late, as far as the leaders have reported."""
+        if self._http_used_ms is not None and now.monotonic_ms - self._http_used_ms < HTTP_IDLE_MS:
+            return True
+        return any(end_ms > now.monotonic_ms for end_ms in self._http_locks_end_ms.values())
+
+    # ---- as a group of any kind
+
+    @property
+    def assignor(self) -> str:
+        return ASSIGNOR
+
+    def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
+        member, topics = self.members.get(member_id), self._context.image().topics
+        assigned = () if member is None else member.assigned.items()
+        return [TopicPartition(topics[key].name, one) for key, own in assigned if key in topics for one in own]
+
+    def encode_member(self, member_id: str) -> tuple[bytes, bytes]:  # noqa: ARG002 - it has no such bytes
+        return b"", b""
+
+    def topics_in_use(self) -> Collection[str]:
+        return self.members.topics
+
+    def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:  # noqa: ARG002 - none may
+        return ErrorCode.ILLEGAL_GENERATION if in_transaction else ErrorCode.GROUP_ID_NOT_FOUND
+
+    def renew_session(self, member_id: str, now: Now) -> None:
+        if (member := self.members.get(member_id)) is not None:
+            member.session_timeout_ms = self.session_timeout_ms
+            at_ms = now.monotonic_ms + member.session_timeout_ms
+            self._context.effects.deadlines.set(Deadline(Event.SESSION, self.group_id, member_id), at_ms)
+
+    def on_deadline(self, deadline: Deadline, now: Now) -> None:
+        if self.members.get(deadline.member_id) is not None:
+            self.remove_member(deadline.member_id, now)
+
+    def tombstones(self) -> list[LogRecord]:
+        keys = [records.ShareStateKey(self.group_id, *partition) for partition, _ in self.partitions()]
+        last = records.SharePresetsKey(self.group_id), records.ShareGroupMetadataKey(self.group_id)
+        return [kind_record(key, None) for key in (*keys, *last)]
+
+
+SHARE_KIND: Final = Kind(records.VALUES, ShareGroup.load)

@@ -1,0 +1,67 @@
+"""The settings in force for a share group: its own, else its presets, else this node's, else Kafka's defaults."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from broker.configuration.part_settings import GroupSettings
+from metadata import group_configs as keys
+from metadata.group_configs import DEAD_LETTER_PREFIX, GROUP_CONFIGS, parse_start
+
+Presets = dict[str, str]
+"""Settings that are stored with a group. They are empty if a member of Kafka's protocol came before any HTTP worker."""
+DELAYS_OF_HTTP_WORKERS: Final = "1000,10000,60000,300000"
+
+
+class ShareSettings(NamedTuple):
+    """What the leader of a partition needs."""
+
+    lock_ms: int
+    deliveries_max: int
+    unfinished_max: int
+    delays_ms: tuple[int, ...]
+    start_age_ms: int | None
+    """A group starts with the records of this age: 0 for `latest`, None for `earliest`."""
+    committed_only: bool
+    may_renew: bool
+    dead_letter_topic: str
+    """Empty if there is none."""
+    copies_record: bool
+
+
+def presets_for_http(group_id: str) -> Presets:
+    """The presets of a group that an HTTP worker begins: a queue that loses no job."""
+    return {
+        keys.SHARE_START: "earliest",
+        keys.SHARE_ISOLATION: "read_committed",
+        keys.SHARE_DELAYS: DELAYS_OF_HTTP_WORKERS,
+        keys.DEAD_LETTER_TOPIC: DEAD_LETTER_PREFIX + group_id,
+        keys.DEAD_LETTER_COPY: "true",
+    }
+
+
+def values_in_force(own: Mapping[str, str], presets: Presets | None, node: GroupSettings) -> dict[str, str]:
+    """The text of every setting of share groups."""
+    defaults = {name: one.default for name, one in GROUP_CONFIGS.items() if name.startswith(("share.", "errors."))}
+    of_node = {
+        keys.SHARE_LOCK_DURATION: str(node.share_lock_duration_ms),
+        keys.SHARE_DELIVERY_LIMIT: str(node.share_delivery_limit),
+        keys.SHARE_LOCKS_MAX: str(node.share_locks_max),
+        keys.SHARE_SESSION_TIMEOUT: str(node.share_session_timeout_ms),
+        keys.SHARE_HEARTBEAT_INTERVAL: str(node.share_heartbeat_interval_ms),
+    }
+    return defaults | of_node | (presets or {}) | {name: value for name, value in own.items() if name in defaults}
+
+
+def settings_of(values: Mapping[str, str]) -> ShareSettings:
+    """Parse `values_in_force`."""
+    return ShareSettings(
+        lock_ms=int(values[keys.SHARE_LOCK_DURATION]),
+        deliveries_max=int(values[keys.SHARE_DELIVERY_LIMIT]),
+        unfinished_max=int(values[keys.SHARE_LOCKS_MAX]),
+        delays_ms=tuple(int(part) for part in values[keys.SHARE_DELAYS].split(",") if part),
+        start_age_ms=parse_start(values[keys.SHARE_START]),
+        committed_only=values[keys.SHARE_ISOLATION] == "read_committed",
+        may_renew=values[keys.SHARE_RENEW] == "true",
+        dead_letter_topic=values[keys.DEAD_LETTER_TOPIC],
+        copies_record=values[keys.DEAD_LETTER_COPY] == "true",
+    )

@@ -1,0 +1,111 @@
+"""What is stored of a share group in one partition of a topic: one record has all of it.
+
+The partition's leader computes it, and the group's coordinator keeps it in the offsets topic. Its size depends on the
+unfinished records alone (Q5). The names and the order of the fields are stored, and sent to other brokers.
+"""
+
+from enum import IntEnum
+from typing import Annotated, ClassVar, Final, NamedTuple
+from uuid import UUID
+
+from wire.schema import NO_UUID, Int8, Int16, Int32, Int64, Message, Versions, empty, tag
+
+NOT_STARTED: Final = -1
+"""As `next_offset`: the leader has not yet chosen where the group starts."""
+
+
+class SharedPartition(NamedTuple):
+    topic_id: UUID
+    partition: int
+
+
+class RecordState(IntEnum):
+    """The states of an unfinished record."""
+
+    AVAILABLE = 0
+    ACQUIRED = 1
+    DELAYED = 2
+    REJECTED = 3
+    """It waits to be copied to the dead letters."""
+    EXHAUSTED = 4
+    """As `REJECTED`, after its last delivery."""
+
+
+class Verdict(IntEnum):
+    """What a worker says about a record, by Kafka's numbers."""
+
+    ACCEPT = 1
+    RELEASE = 2
+    REJECT = 3
+    RENEW = 4
+
+
+class StoredRange(Message, frozen=True):
+    """Unfinished records with consecutive offsets. Of locks, only those are stored that were renewed over HTTP."""
+
+    first_offset: Int64 = 0
+    count: Int32 = 0
+    delivery_count: Int16 = 0
+    state: Int8 = 0
+    wait_ms: Int32 = 0
+    """The rest of a delay, or the duration of a lock."""
+    lock_epoch: Annotated[Int64, tag(0)] = 0
+    lock_number: Annotated[Int64, tag(1)] = 0
+
+
+class ShareState(Message, frozen=True):
+    """All records below `next_offset` are finished, except those of `ranges`."""
+
+    wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
+
+    topic_name: str = ""
+    epoch: Int64 = 0
+    """Rises when a leader opens the state, and at a reset. Only the leader that got this number may write (Q3)."""
+    sequence: Int64 = 0
+    """Rises with each write of that leader, so that a late write changes nothing."""
+    reset_epoch: Int64 = 0
+    """The epoch of the last reset: receipts of earlier epochs are void."""
+    quorum_id: UUID = NO_UUID
+    """The history of the metadata to which the two leader epochs belong."""
+    leader_epoch: Int32 = -1
+    """That of the last leader that opened the state."""
+    log_epoch: Int32 = -1
+    """That of the last leader that wrote it, whose log had all offsets below `next_offset`; -1 if none has."""
+    next_offset: Int64 = NOT_STARTED
+    """The first offset that was never given out."""
+    ranges: list[StoredRange] = empty()
+    dead_count: Int64 = 0
+    """Records that were copied to the dead letters."""
+    dropped_count: Int64 = 0
+    """Records that were rejected, exhausted or unreadable, and were not copied."""
+    expired_count: Int64 = 0
+    """Offsets that left the log before they were finished: by retention, a trim or damage."""
+    expired_at_ms: Int64 = -1
+    """The wall time at which `expired_count` last rose."""
+
+    @property
+    def start_offset(self) -> int:
+        """The first unfinished offset."""
+        return self.ranges[0].first_offset if self.ranges else self.next_offset
+
+
+class HttpUse(NamedTuple):
+    """What HTTP workers do in one partition. They are no members, so only its leader sees them."""
+
+    idle_ms: int | None
+    """The time since the last acquire; None if this leader has seen none."""
+    locked_ms: int
+    """The time until their last lock ends; 0 if they hold none."""
+
+
+class SavedShare(NamedTuple):
+    partition: SharedPartition
+    state: ShareState
+    http_use: HttpUse
+
+
+class Opened(NamedTuple):
+    """What a leader starts with."""
+
+    state: ShareState
+    presets: dict[str, str] | None

@@ -1,0 +1,1 @@
+"""Share groups as queues (KIP-932): leaders give out records under locks, and coordinators store the state."""

@@ -1,0 +1,190 @@
+"""What the leaders of partitions, the coordinators of share groups and the nodes of HTTP workers ask of each other.
+
+The names of the classes and of their fields are sent to other brokers. Calls with records, and those that wait for
+them, go over the record link.
+"""
+
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+
+from broker.calls.messages import BrokerCall
+from broker.groups.share.settings import Presets
+from broker.groups.share.state import HttpUse, Opened, SavedShare, SharedPartition
+
+SAVE_WAIT_S: Final = 10.0
+"""How long a request waits for its state to be stored: enough for the election of another coordinator."""
+OPEN_WAIT_S: Final = 2.0
+"""How long a call waits for a leader to open a state."""
+
+# ---- to the coordinator
+
+
+class OpenShare(BrokerCall[Opened], frozen=True):
+    """Answered when the state has a new epoch in the log, which fences every former leader.
+
+    GROUP_ID_NOT_FOUND: there is no such share group, or it does not read the topic.
+    """
+
+    group_id: str
+    partition: SharedPartition
+    leader_epoch: int
+    quorum_id: UUID
+
+
+class SaveShares(BrokerCall[list[bool]], frozen=True):
+    """Answered when the states are in the log, with False for each that is fenced."""
+
+    group_id: str
+    shares: list[SavedShare]
+
+
+class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
+    """Let the group read these topics; answered with its presets.
+
+    A group that has no presets yet gets those of the call. If the call has none, nothing changes then.
+    """
+
+    group_id: str
+    topic_ids: list[UUID]
+    presets: Presets | None
+
+
+# ---- from the coordinator to leaders
+
+
+class Progress(Struct, frozen=True, array_like=True, kw_only=True):
+    """How far a share group is in one partition."""
+
+    start_offset: int
+    end_offset: int
+    """The high watermark."""
+    lag: int
+    acquired_count: int
+    delayed_count: int
+    dying_count: int
+    """Records that wait to be copied to the dead letters."""
+    dead_count: int
+    dropped_count: int
+    expired_count: int
+    oldest_ms: int | None
+    """The timestamp of the first unfinished record."""
+    copy_failure: str | None
+    http_use: HttpUse
+
+
+class InspectedShare(NamedTuple):
+    group_id: str
+    partition: SharedPartition
+    epoch: int
+    """A leader whose copy has a lower one opens the state again."""
+    presets: Presets | None
+
+
+class InspectShares(BrokerCall[list[Progress | None]], frozen=True):
+    """Open these states, so that their locks end and their dead letters are copied also without a worker.
+
+    None stands for a state that is not open in time.
+    """
+
+    shares: list[InspectedShare]
+
+
+class DropShares(BrokerCall[None], frozen=True):
+    """Forget the copies of deleted states that are older than `epoch`."""
+
+    group_id: str
+    partitions: list[SharedPartition]
+    epoch: int
+
+
+# ---- over the record link, to leaders
+
+
+class AwaitJobs(BrokerCall[bool], frozen=True, array_like=True):
+    """Answered with True when a partition may have records to acquire or has another leader; False at the timeout.
+
+    GROUP_ID_NOT_FOUND: `EnlistWorkers` must come first; the repeated call has the presets of its answer.
+    """
+
+    group_id: str
+    partitions: list[SharedPartition]
+    presets: Presets | None
+    max_records: int
+    timeout_ms: int
+
+
+class AcquiredJobs(Struct, frozen=True, array_like=True):
+    """The records of one partition under one lock, without compression."""
+
+    partition: SharedPartition
+    lock_id: tuple[int, int]
+    spans: list[tuple[int, int, int]]
+    """First offset, end and delivery count."""
+    batches: bytes
+    lock_ms: int
+    deliveries_max: int
+
+
+class Acquisition(NamedTuple):
+    jobs: list[AcquiredJobs]
+    last_delivery_waits: bool
+
+
+class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
+    """Acquire from one partition after the other, without waiting for records. Refused as `AwaitJobs` is."""
+
+    group_id: str
+    partitions: list[SharedPartition]
+    presets: Presets | None
+    max_records: int
+    max_bytes: int
+    lock_ms: int | None
+    has_records: bool
+    """Whether the worker's answer has records from another leader."""
+    is_busy: bool
+    """Whether the worker runs other jobs, and so takes no record at its last delivery."""
+
+
+class Settlement(NamedTuple):
+    """A verdict on offsets under one lock."""
+
+    partition: SharedPartition
+    lock_id: tuple[int, int]
+    verdict: int
+    first: int
+    end: int
+
+
+class Unsettled(NamedTuple):
+    """Offsets of the settlement with this index that failed; INVALID_RECORD_STATE if their lock has ended."""
+
+    settlement: int
+    first: int
+    end: int
+    code: int
+    message: str
+
+
+class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
+    """Answered when the verdicts are stored."""
+
+    group_id: str
+    settlements: list[Settlement]
+    delay_ms: int | None
+
+
+class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
+    """End a lock whose records no worker got; this is no delivery."""
+
+    group_id: str
+    partition: SharedPartition
+    lock_id: tuple[int, int]
+
+
+class AppendDeadLetters(BrokerCall[None], frozen=True, array_like=True):
+    """Append a batch with acks=all, whatever the topic's limits of size and time are."""
+
+    partition: SharedPartition
+    batch: bytearray

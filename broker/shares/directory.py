@@ -1,0 +1,329 @@
+"""The share groups that this broker coordinates: what leaders, members and operators ask of them.
+
+It drives `ShareCoordinator`, and asks the leaders of all partitions for their progress every few seconds. That also
+opens the states at new leaders, so that locks end and dead letters are copied while no worker runs.
+Methods raise RefusedError or OutcomeUnknownError.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+from uuid import UUID
+
+from broker.access.audit import REQUESTER
+from broker.access.identity import Identity
+from broker.coordination.effects import Call, Now
+from broker.errors import OutcomeUnknownError
+from broker.groups.host import OFFSETS_TOPIC
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
+from broker.groups.shard import GroupShard
+from broker.groups.share.coordinator import Heartbeat, ShareCoordinator
+from broker.groups.share.group import ShareGroup
+from broker.groups.share.settings import Presets
+from broker.groups.share.state import NOT_STARTED, Opened, SharedPartition, ShareState
+from broker.now_or_later import NowOrLater, result_of, then
+from broker.shares.calls import (
+    DropShares,
+    EnlistWorkers,
+    InspectedShare,
+    InspectShares,
+    OpenShare,
+    Progress,
+    SaveShares,
+)
+from broker.shares.context import ShareContext
+from broker.steps import Pace
+from metadata.requests import AlterConfigsRequest, ConfigChange
+from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_GENERATION, NO_MEMBER
+from wire.messages.share_group_heartbeat import ShareGroupHeartbeatResponse
+
+WATCH_S: Final = 5.0
+WATCH_PAUSE_FACTOR: Final = 20
+LEADER_S: Final = 3.0
+"""How long an answer waits for a leader; without it, its partitions have only their stored state."""
+FORMER_SEGMENT_BYTES: Final = str(100 * 2**20)
+"""The size that earlier releases gave the segments of the offsets topic."""
+
+
+class PartitionView(NamedTuple):
+    """A share group in one partition."""
+
+    partition: SharedPartition
+    state: ShareState
+    progress: Progress | None
+    """None if its leader does not answer."""
+
+    @property
+    def named(self) -> TopicPartition:
+        return TopicPartition(self.state.topic_name, self.partition.partition)
+
+    @property
+    def end_offset(self) -> int | None:
+        return None if self.progress is None else self.progress.end_offset
+
+    @property
+    def is_started(self) -> bool:
+        return self.start_offset != NOT_STARTED
+
+    @property
+    def start_offset(self) -> int:
+        """The first unfinished offset; -1 before the group has started here."""
+        return self.state.start_offset if self.progress is None else self.progress.start_offset
+
+
+Question = Callable[[ShareCoordinator, Call, Now], None]
+
+
+class ShareDirectory:
+    """Used on the node's loop."""
+
+    def __init__(self, context: ShareContext) -> None:
+        self.watched: list[tuple[GroupShard, ShareGroup, list[PartitionView]]] = []
+        """What the last round has found, for metrics."""
+        self._context = context
+        self._groups = context.groups
+        self._starting: set[str] = set()
+        context.start_task(self._watch_regularly())
+
+    def group(self, group_id: str) -> ShareGroup:
+        """The group; raises GROUP_ID_NOT_FOUND, and as `GroupHost.shard`."""
+        return self._groups.shard(group_id).core.shares.require(group_id)
+
+    def _ask(self, group_id: str, question: Question) -> NowOrLater[Any]:
+        """Return the core's answer, for `_result`."""
+        shard = self._groups.shard(group_id)
+        shares = shard.core.shares
+        answer = shard.ask(group_id, lambda _, call, now: question(shares, call, now))
+        while shares.unstarted:
+            if (unstarted := shares.unstarted.popitem()[0]) not in self._starting:
+                self._starting.add(unstarted)
+                self._context.start_task(self._start(shard, unstarted))
+        return answer
+
+    def _position(self, group_id: str) -> int:
+        return self._groups.shard(group_id).replica.log.log_end_offset
+
+    # ---- members
+
+    def heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
+        """The answer has the error code."""
+        try:
+            answer = self._ask(heartbeat.request.group_id, lambda core, call, now: core.heartbeat(call, heartbeat, now))
+        except RefusedError as refused:
+            answer = (refused,)
+        return then(answer, _heartbeat_response)
+
+    async def _start(self, shard: GroupShard, group_id: str) -> None:
+        """Have the leaders choose where the group starts in its new partitions."""
+        try:
+            if (group := shard.core.shares.groups.get(group_id)) is not None:
+                await self._inspect([(shard, group)], is_wanted=lambda state: state.next_offset == NOT_STARTED)
+        finally:
+            self._starting.discard(group_id)
+
+    # ---- calls of other brokers
+
+    async def open(self, call: OpenShare) -> Opened:
+        group_id, leader, position = call.group_id, (call.quorum_id, call.leader_epoch), self._position(call.group_id)
+        opened: Opened = await _result(
+            self._ask(group_id, lambda core, number, _: core.open(number, group_id, call.partition, leader, position))
+        )
+        return opened
+
+    async def save(self, call: SaveShares) -> list[bool]:
+        outcomes: list[bool] = await _result(
+            self._ask(call.group_id, lambda core, number, now: core.save(number, call.group_id, call.shares, now))
+        )
+        return outcomes
+
+    async def enlist(self, call: EnlistWorkers) -> Presets | None:
+        group_id = call.group_id
+        presets: Presets | None = await _result(
+            self._ask(
+                group_id, lambda core, number, now: core.enlist(number, group_id, call.topic_ids, call.presets, now)
+            )
+        )
+        return presets
+
+    # ---- operators
+
+    async def inspect(self, group_id: str) -> list[PartitionView]:
+        """The group's partitions in topics that exist, by topic and partition."""
+        (views,) = await self._inspect([(self._groups.shard(group_id), self.group(group_id))])
+        return views
+
+    async def check_unused(self, group_id: str) -> None:
+        """Raise NON_EMPTY_GROUP if the group has members or HTTP workers."""
+        shard = self._groups.shard(group_id)
+        if (group := shard.core.shares.groups.get(group_id)) is not None and not len(group.members):
+            await self._inspect([(shard, group)])
+        shard.core.shares.check_unused(group_id, shard.now())
+
+    async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
+        """Let the group start again at these offsets; it is made if there is none."""
+        await self.restore(group_id, {one: ShareState(next_offset=at) for one, at in offsets.items()}, requester, None)
+
+    async def restore(
+        self,
+        group_id: str,
+        states: Mapping[SharedPartition, ShareState],
+        requester: Identity | None,
+        presets: Presets | None,
+    ) -> None:
+        """See `ShareCoordinator.reset`."""
+        topics = self._context.image().topics
+        named = {
+            TopicPartition(topics[key].name, one): CommittedOffset(state.start_offset)
+            for (key, one), state in states.items()
+            if key in topics
+        }
+        commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, named)
+        await self._change(
+            group_id,
+            lambda core, call, now: core.reset(call, group_id, states, presets, self._position(group_id), now),
+            lambda code: self._groups.audit.commit(code, commit, requester, series=None),
+        )
+        with suppress(RefusedError):  # the next coordinator does it
+            await self.inspect(group_id)
+
+    async def delete_topics(self, group_id: str, topic_ids: Collection[UUID], requester: Identity | None) -> None:
+        """Let the group forget topics."""
+        views = [one for one in self.group(group_id).partitions() if one[0].topic_id in topic_ids]
+        named = [TopicPartition(state.topic_name, partition.partition) for partition, state in views]
+        await self._change(
+            group_id,
+            lambda core, call, now: core.delete_topics(call, group_id, topic_ids, now),
+            lambda code: self._groups.audit.delete_offsets(code, group_id, named, requester),
+        )
+        await self._drop(group_id, [partition for partition, _ in views])
+
+    async def delete(self, group_id: str, requester: Identity | None) -> None:
+        partitions = [partition for partition, _ in self.group(group_id).partitions()]
+        await self._change(
+            group_id,
+            lambda core, call, now: core.delete(call, group_id, now),
+            lambda code: self._groups.audit.delete_group(code, group_id, requester),
+        )
+        await self._drop(group_id, partitions)
+
+    async def _change(self, group_id: str, question: Question, audit: Callable[[NowOrLater[ErrorCode]], None]) -> None:
+        with suppress(RefusedError):  # the core checks again, with what the leaders have reported now
+            await self.check_unused(group_id)
+        answer = self._ask(group_id, question)
+        audit(then(answer, _code_of))
+        await _result(answer)
+
+    async def _drop(self, group_id: str, partitions: list[SharedPartition]) -> None:
+        """Have leaders forget deleted states at once; one that misses the call is fenced at its next write."""
+        with suppress(RefusedError):
+            epoch, by_leader = self._position(group_id), dict[int, list[SharedPartition]]()
+            for partition in partitions:
+                if (leader_id := self._leader_of(partition)) is not None:
+                    by_leader.setdefault(leader_id, []).append(partition)
+            await asyncio.gather(*(self._call(at, DropShares(group_id, own, epoch)) for at, own in by_leader.items()))
+
+    # ---- leaders
+
+    def _leader_of(self, partition: SharedPartition) -> int | None:
+        image = self._context.image()
+        if image.partition(*partition) is None:
+            return None
+        leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
+        return None if leader is None else leader.broker_id
+
+    async def _call(self, broker_id: int, call: InspectShares | DropShares) -> Any:
+        """The leader's answer; None if there is none in time."""
+        with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
+            async with asyncio.timeout(LEADER_S):
+                return await self._context.calls.call(broker_id, call)
+        return None
+
+    async def _inspect(
+        self, groups: list[tuple[GroupShard, ShareGroup]], is_wanted: Callable[[ShareState], bool] = lambda _: True
+    ) -> list[list[PartitionView]]:
+        """Ask each leader once. A group that has had no worker has no presets yet, which say where it starts."""
+        pace, by_leader = Pace(), dict[int, list[InspectedShare]]()
+        for _, group in groups:
+            for partition, state in group.partitions():
+                may_open = group.presets is not None or state.next_offset != NOT_STARTED
+                if may_open and is_wanted(state) and (leader_id := self._leader_of(partition)) is not None:
+                    share = InspectedShare(group.group_id, partition, state.epoch, group.presets)
+                    by_leader.setdefault(leader_id, []).append(share)
+            await pace.pause_if_due()
+        answers = await asyncio.gather(*(self._call(at, InspectShares(own)) for at, own in by_leader.items()))
+        found: dict[tuple[str, SharedPartition], Progress | None] = {}
+        for shares, answer in zip(by_leader.values(), answers, strict=True):
+            found.update(zip(((one.group_id, one.partition) for one in shares), answer or (), strict=False))
+        return await pace.collect(self._views(shard, group, found) for shard, group in groups)
+
+    def _views(
+        self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], Progress | None]
+    ) -> list[PartitionView]:
+        topics, now, views = self._context.image().topics, shard.now(), []
+        for partition, state in group.partitions():
+            progress = found.get((group.group_id, partition))
+            if progress is not None:
+                group.note_http_use(partition, progress.http_use, now)
+            if partition.topic_id in topics:
+                views.append(PartitionView(partition, state, progress))
+        return views
+
+    # ---- in the background
+
+    async def _watch_regularly(self) -> None:
+        REQUESTER.set(None)  # a client's request may have started this task
+        now_s = self._context.loop.time
+        while True:
+            began_s = now_s()
+            await self.watch()
+            await asyncio.sleep(WATCH_S + WATCH_PAUSE_FACTOR * min(now_s() - began_s, WATCH_S / WATCH_PAUSE_FACTOR))
+
+    async def watch(self) -> None:
+        """One round over all share groups of this broker."""
+        shards, pace = self._groups.loaded_shards(), Pace()
+        groups = [(shard, group) for shard in shards for group in shard.core.shares.groups.values()]
+        for shard, group in groups:
+            if shard.leads:
+                shard.execute(lambda core, _, group=group: core.shares.follow_topics(group))  # type: ignore[misc]  # the default binds the loop's variable
+            await pace.pause_if_due()
+        views = await self._inspect(groups)
+        self.watched = [(shard, group, own) for (shard, group), own in zip(groups, views, strict=True)]
+        if groups:
+            await self._shorten_segments()
+
+    async def _shorten_segments(self) -> None:
+        """Give the offsets topic of an upgraded cluster the segments of a new one: only closed ones are compacted."""
+        topic, wanted = self._context.image().topic(OFFSETS_TOPIC), str(self._groups.settings.topic_segment_bytes)
+        if topic is not None and topic.configs.get("segment.bytes") == FORMER_SEGMENT_BYTES != wanted:
+            change = ConfigChange(name="segment.bytes", value=wanted)
+            with suppress(RefusedError, OutcomeUnknownError):  # the next round tries again
+                await self._context.host.admin(
+                    AlterConfigsRequest(name=OFFSETS_TOPIC, changes=(change,)), timeout_s=LEADER_S
+                )
+
+
+def _code_of(answer: ErrorCode | tuple[Any]) -> ErrorCode:
+    if isinstance(answer, ErrorCode):
+        return answer
+    return answer[0].code if isinstance(answer[0], RefusedError) else ErrorCode.NONE
+
+
+async def _result(pending: NowOrLater[Any]) -> Any:
+    """Return the result in an answer of `ShareCoordinator`, or raise its error."""
+    answer: Any = await result_of(pending)
+    if isinstance(answer, ErrorCode):
+        raise OutcomeUnknownError(answer, "the group's coordinator has changed, or its replicas do not take the write")
+    if isinstance(answer[0], RefusedError):
+        raise answer[0]
+    return answer[0]
+
+
+def _heartbeat_response(answer: ErrorCode | tuple[Any]) -> ShareGroupHeartbeatResponse:
+    if isinstance(answer, ErrorCode):
+        return ShareGroupHeartbeatResponse(error_code=answer)
+    if isinstance(refused := answer[0], RefusedError):
+        return ShareGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
+    response: ShareGroupHeartbeatResponse = answer[0]
+    return response

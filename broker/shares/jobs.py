@@ -1,0 +1,190 @@
+"""Joins the core of a share partition with its log: finds the records of the offsets that the core wants to give out.
+
+On the way it finishes the offsets that have no record for workers, and counts those that have left the log (Q2).
+Invariants: an answer has no more records than its budget, and a record at its last delivery is the only one in it.
+"""
+
+from typing import Final, NamedTuple
+
+from broker.event_log import logger
+from broker.replication.replica import Replica
+from broker.shares.budget import Budget
+from broker.shares.job_batch import JobBatch
+from broker.shares.job_log import JobLog
+from broker.shares.partition import Lock, SharePartition, Span
+from logstore.log_answers import ALL_OFFSETS, DamagedRangeError
+from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import Buffer
+
+READS_MAX: Final = 8
+"""How often one step reads from the disk, since it may find nothing but aborted records."""
+
+
+class Acquired(NamedTuple):
+    """Records under one lock; the batches have no others."""
+
+    lock: Lock
+    spans: list[Span]
+    batches: list[Buffer]
+
+
+class Found(NamedTuple):
+    """Records with consecutive offsets in one batch."""
+
+    batch: JobBatch
+    first: int
+    end: int
+
+
+class Jobs:
+    """The jobs of one share partition. `has_changed` is set whenever the core has something new to store."""
+
+    def __init__(self, core: SharePartition, replica: Replica, log: JobLog) -> None:
+        self.core = core
+        self.log = log
+        self.has_changed = False
+        self.failure: RefusedError | None = None
+        """Why the last step could not read the log."""
+        self._replica = replica
+        self._oldest: tuple[int, int] | None = None
+
+    def has_work(self) -> bool:
+        """Whether `acquire` may find a record, or gets further."""
+        span = self.core.next_span()
+        return span is not None and span.first < self.log.end_offset
+
+    def acquire(self, member_id: str | None, lock_ms: int, budget: Budget, wall_ms: int) -> Acquired | None:
+        """Lock the first available records that fit the budget; None if there are none."""
+        core, end_offset = self.core, self.log.end_offset
+        reads_max = self._begin(wall_ms)
+        lock = core.new_lock(member_id, lock_ms)
+        spans: list[Span] = []
+        parts: dict[JobBatch, list[tuple[int, int]]] = {}
+        while budget.records > 0 and self.log.read_count < reads_max and self.failure is None:
+            span = core.next_span()
+            if span is None or span.first >= end_offset:
+                break
+            is_last = span.delivery_count + 1 >= core.limits.deliveries_max
+            found = self.find(span.first, min(span.end, span.first + (1 if is_last else budget.records)), wall_ms)
+            if found is None:
+                continue
+            if is_last and (budget.has_records or budget.is_busy):
+                budget.last_delivery_waits = budget.is_busy
+                break
+            if (end := self._take(found, budget, lock)) > found.first:
+                _add(spans, Span(found.first, end, span.delivery_count + 1))
+                _add_part(parts, found.batch, found.first, end)
+                budget.records = 0 if is_last else budget.records
+        if not spans:
+            return None
+        self.has_changed = True
+        return Acquired(lock, spans, [batch.part(taken, is_plain=budget.is_plain) for batch, taken in parts.items()])
+
+    def _take(self, found: Found, budget: Budget, lock: Lock) -> int:
+        """Lock as many of the records as fit; returns their end."""
+        batch, first, end = found
+        plain_bytes = batch.plain_bytes
+        try:
+            fitting, size_bytes = batch.fit(first, end, budget.size_bytes, is_plain=budget.is_plain)
+        except RefusedError as unreadable:
+            self.drop(first, max(end, batch.end), unreadable)
+            return first
+        if batch.plain_bytes > plain_bytes:
+            self.log.count_plain(batch.plain_bytes)
+        if size_bytes > budget.size_bytes and budget.has_records:
+            budget.records = 0
+            return first
+        self.core.acquire(first, fitting, lock)
+        budget.records = budget.records - (fitting - first) if fitting == end else 0
+        budget.size_bytes -= size_bytes
+        budget.has_records = True
+        return fitting
+
+    def _begin(self, wall_ms: int) -> int:
+        """Count what has left the log; returns the `read_count` at which this step ends."""
+        self.failure = None
+        self.count_lost(wall_ms)
+        return self.log.read_count + READS_MAX
+
+    def count_lost(self, wall_ms: int) -> None:
+        """Finish the unfinished offsets that retention has deleted."""
+        core, earliest = self.core, self._replica.earliest_offset
+        if core.start_offset < earliest and core.lose(core.start_offset, earliest, wall_ms):
+            self.has_changed = True
+
+    def find(self, first: int, end: int, wall_ms: int) -> Found | None:
+        """The records from exactly `first` on, up to `end`; the offsets have no lock.
+
+        None if `first` has no record: then it is finished, or `failure` is set.
+        """
+        core = self.core
+        is_new = first == core.next_offset
+        try:
+            batch = self.log.batch_from(first, ALL_OFFSETS if is_new else end - first)
+        except DamagedRangeError as damaged:
+            self.has_changed |= core.lose(first, damaged.next_offset, wall_ms)
+            return None
+        except RefusedError as refused:
+            self.failure = refused
+            return None
+        if isinstance(batch, int):
+            gap_end = batch
+        elif first < batch.first:
+            gap_end = batch.first
+        else:
+            try:
+                gap_end, found_end = batch.records_from(first, end)
+            except RefusedError as unreadable:
+                self.drop(first, batch.end, unreadable)
+                return None
+            if gap_end == first:
+                return Found(batch, first, found_end)
+        if gap_end <= first:
+            self.failure = RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {first} can't be read yet")
+            return None
+        core.pass_over(first, gap_end)
+        self.has_changed = True
+        return None
+
+    def drop(self, first: int, end: int, unreadable: RefusedError) -> None:
+        """Finish records that no client can read, since their producer has built them wrongly."""
+        logger().error("jobs dropped", log=self._replica.name, offset=first, end_offset=end, reason=unreadable.message)
+        self.core.drop(first, end)
+        self.has_changed = True
+
+    def pass_gaps(self, wall_ms: int) -> None:
+        """Finish the offsets before the next record that may be given out, so that they are no lag."""
+        reads_max = self._begin(wall_ms)
+        while self.log.read_count < reads_max and self.failure is None and self.has_work():
+            span = self.core.next_span()
+            assert span is not None
+            if self.find(span.first, span.end, wall_ms) is not None:
+                return
+
+    def oldest_timestamp_ms(self) -> int | None:
+        """The timestamp of the first unfinished record; None if there is none, or it can't be read now."""
+        offset = self.core.start_offset
+        if self._oldest is None or self._oldest[0] != offset:
+            if offset >= self.log.end_offset:
+                return None
+            try:
+                batch = self.log.batch_from(offset, 1)
+                if isinstance(batch, int) or batch.records_from(offset, offset + 1) != (offset, offset + 1):
+                    return None
+                self._oldest = offset, batch.record(offset)[0]
+            except RefusedError:
+                return None
+        return self._oldest[1]
+
+
+def _add(spans: list[Span], span: Span) -> None:
+    if spans and spans[-1].end == span.first and spans[-1].delivery_count == span.delivery_count:
+        spans[-1] = Span(spans[-1].first, span.end, span.delivery_count)
+    else:
+        spans.append(span)
+
+
+def _add_part(parts: dict[JobBatch, list[tuple[int, int]]], batch: JobBatch, first: int, end: int) -> None:
+    """Add offsets to those of their batch, which may have been read a second time meanwhile."""
+    last = next(reversed(parts), None)
+    parts.setdefault(last if last is not None and last.first == batch.first else batch, []).append((first, end))

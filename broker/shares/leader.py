@@ -1,0 +1,306 @@
+"""The queues of all share groups in the partitions that this broker leads, and the calls that reach them.
+
+A queue is opened by its first request, and closed when the leadership ends or its state is fenced. The members of
+Kafka's protocol use queues directly; HTTP workers come by calls from the node that has their request.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterable
+from functools import partial
+from typing import Final
+
+from broker.groups.share.coordinator import NAME_SHOWN_MAX
+from broker.groups.share.settings import Presets
+from broker.groups.share.state import SharedPartition, Verdict
+from broker.shares.budget import Budget
+from broker.shares.calls import (
+    OPEN_WAIT_S,
+    AcquiredJobs,
+    AcquireJobs,
+    Acquisition,
+    AppendDeadLetters,
+    AwaitJobs,
+    DropShares,
+    GiveBackJobs,
+    InspectedShare,
+    InspectShares,
+    Progress,
+    SettleJobs,
+    Unsettled,
+)
+from broker.shares.context import ShareContext
+from broker.shares.dead_letters import append_letters
+from broker.shares.job_log import KeptReads
+from broker.shares.queue import Queue
+from broker.shares.state_writer import StateWriter
+from broker.steps import Pace
+from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
+from metadata.delta import Delta
+from wire.errors import ErrorCode, RefusedError
+
+SWEEP_S: Final = 2.0
+REASON_SHOWN_MAX: Final = 1_000
+UNUSED_MS: Final = 120_000
+"""A queue that no worker and no coordinator has asked for so long belongs to a deleted group."""
+EXPIRY_SHOWN_MS: Final = 3_600_000
+"""How long health warns of records that left the log unfinished."""
+LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
+
+
+class _Group:
+    __slots__ = ("queues", "writer")
+
+    def __init__(self, writer: StateWriter) -> None:
+        self.writer = writer
+        self.queues: dict[SharedPartition, Queue] = {}
+
+
+class ShareLeader:
+    """Used on the node's loop."""
+
+    def __init__(self, context: ShareContext) -> None:
+        self.troubles: tuple[QueueTrouble, ...] = ()
+        """For health, as of the last sweep."""
+        self._context = context
+        self._groups: dict[str, _Group] = {}
+        self._kept = KeptReads()
+        context.start_task(self._sweep_regularly())
+
+    def queue(self, group_id: str, partition: SharedPartition) -> Queue:
+        """The queue, which may still be opening. Raises RefusedError unless this broker leads the partition."""
+        context, group = self._context, self._groups.get(group_id)
+        queue = None if group is None else group.queues.get(partition)
+        if queue is None or queue.error is not None or not queue.leads:
+            if queue is not None:
+                queue.close_as_follower()
+            replica = context.host.replica(*partition)
+            if not replica.is_leader:
+                reason = f"broker {context.host.broker_id} does not lead {replica.name}: ask its leader"
+                raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason)
+            if group is None:
+                save = partial(context.ask_coordinator, group_id)
+                group = self._groups[group_id] = _Group(StateWriter(group_id, save, context.start_task))
+            queue = group.queues[partition] = Queue(context, group_id, replica, group.writer, self._kept)
+        queue.used_ms = context.clock.monotonic_ms()
+        return queue
+
+    def _queues_of(self, group_id: str, partitions: Iterable[SharedPartition]) -> list[Queue]:
+        """The queues that exist, whether open or not."""
+        group = self._groups.get(group_id)
+        return [] if group is None else [group.queues[one] for one in partitions if one in group.queues]
+
+    # ---- HTTP workers
+
+    async def _queues_for_http(
+        self, group_id: str, partitions: list[SharedPartition], presets: Presets | None
+    ) -> list[Queue]:
+        """The open queues; raises RefusedError if there is none, or if the group must be enlisted."""
+        queues, refusal = [], None
+        for partition in partitions:
+            try:
+                queues.append(self.queue(group_id, partition))
+            except RefusedError as refused:
+                refusal = refused
+        await _wait_until_open(queues)
+        now_ms = self._context.clock.monotonic_ms()
+        for queue in queues:
+            queue.set_presets(presets)
+            queue.http_used_ms = now_ms
+            if not queue.is_open:
+                refusal = queue.unavailable_error()
+                if refusal.code is ErrorCode.GROUP_ID_NOT_FOUND:
+                    raise refusal
+            elif queue.presets is None:
+                raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"share group {group_id!r} has had no worker yet")
+        if refusal is not None and not any(queue.is_open for queue in queues):
+            raise refusal
+        return queues
+
+    async def await_jobs(self, call: AwaitJobs) -> bool:
+        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
+        if (has_work := any(queue.has_work() for queue in queues)) or not call.timeout_ms:
+            return has_work
+        waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
+        timer = self._context.loop.call_later(call.timeout_ms / 1000, waiter.on_timeout)
+        try:
+            return await waiter.future
+        finally:
+            timer.cancel()
+            waiter.leave()
+
+    async def acquire_jobs(self, call: AcquireJobs) -> Acquisition:
+        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
+        budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
+        budget.has_records = call.has_records
+        taken = [
+            (queue, one, queue.sequence)
+            for queue in queues
+            if budget.records > 0 and (one := queue.acquire(None, call.lock_ms or queue.settings.lock_ms, budget))
+        ]
+        try:
+            if taken:
+                await taken[0][0].writer.wait_until_saved()
+        except asyncio.CancelledError:
+            for queue, one, _ in taken:
+                queue.give_back(one)
+            raise
+        jobs = []
+        for queue, one, sequence in taken:
+            if queue.is_open and queue.is_saved(sequence):
+                queue.deliver(one)
+                lock, spans = one.lock, list[tuple[int, int, int]](one.spans)
+                limits = lock.duration_ms, queue.settings.deliveries_max
+                jobs.append(
+                    AcquiredJobs(queue.partition, (lock.epoch, lock.number), spans, b"".join(one.batches), *limits)
+                )
+            else:
+                queue.give_back(one)
+        if taken and not jobs:
+            raise taken[0][0].unavailable_error()
+        return Acquisition(jobs, budget.last_delivery_waits)
+
+    async def settle_jobs(self, call: SettleJobs) -> list[Unsettled]:
+        queues: dict[SharedPartition, Queue | RefusedError] = {}
+        for partition in dict.fromkeys(one.partition for one in call.settlements):
+            try:
+                queues[partition] = self.queue(call.group_id, partition)
+            except RefusedError as refused:
+                queues[partition] = refused
+        await _wait_until_open([queue for queue in queues.values() if isinstance(queue, Queue)])
+        ended: list[list[tuple[int, int]]] = []
+        sequences: dict[Queue, int] = {}
+        for partition, lock_id, verdict, first, end in call.settlements:
+            queue = queues[partition]
+            if isinstance(queue, Queue) and queue.is_open:
+                now_ms = queue.end_due_locks()
+                ended.append(queue.core.settle_by_lock((first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms))
+                sequences[queue] = queue.changed()  # also for a refusal: the lock may be that of a later leader
+            else:
+                ended.append([])
+        if sequences:
+            await next(iter(sequences)).writer.wait_until_saved()
+        failures = []
+        for index, (one, spans) in enumerate(zip(call.settlements, ended, strict=True)):
+            queue = queues[one.partition]
+            if isinstance(queue, Queue) and queue in sequences and queue.is_saved(sequences[queue]):
+                failures += [Unsettled(index, *span, ErrorCode.INVALID_RECORD_STATE, LOCK_ENDED) for span in spans]
+            else:
+                error = queue.unavailable_error() if isinstance(queue, Queue) else queue
+                failures.append(Unsettled(index, one.first, one.end, error.code, error.message))
+        return failures
+
+    async def give_back_jobs(self, call: GiveBackJobs) -> None:
+        for queue in self._queues_of(call.group_id, [call.partition]):
+            if queue.is_open:
+                queue.core.give_back_by_lock(call.lock_id)
+                queue.changed()
+
+    async def append_dead_letters(self, call: AppendDeadLetters) -> None:
+        replica = self._context.host.replica(*call.partition)
+        await append_letters(replica, call.batch, now_ms=self._context.clock.wall_ms())
+
+    # ---- coordinators
+
+    async def inspect(self, call: InspectShares) -> list[Progress | None]:
+        pace = Pace()
+        queues = await pace.collect(map(self._inspected_queue, call.shares))
+        await _wait_until_open([queue for queue in queues if queue is not None])
+        return await pace.collect(queue.progress() if queue and queue.is_open else None for queue in queues)
+
+    def _inspected_queue(self, share: InspectedShare) -> Queue | None:
+        self._drop(share.group_id, [share.partition], share.epoch)
+        try:
+            queue = self.queue(share.group_id, share.partition)
+        except RefusedError:
+            return None
+        queue.set_presets(share.presets)
+        return queue
+
+    async def drop(self, call: DropShares) -> None:
+        self._drop(call.group_id, call.partitions, call.epoch)
+
+    def _drop(self, group_id: str, partitions: list[SharedPartition], epoch: int) -> None:
+        for queue in self._queues_of(group_id, partitions):
+            if queue.is_open and queue.core.epoch < epoch:
+                queue.on_fenced()
+
+    # ---- the node
+
+    def on_image_change(self, delta: Delta) -> None:
+        for group_id in delta.changed_group_configs & self._groups.keys():
+            for queue in self._groups[group_id].queues.values():
+                queue.apply_settings()
+
+    async def _sweep_regularly(self) -> None:
+        while True:
+            await asyncio.sleep(SWEEP_S)
+            await self.sweep()
+
+    async def sweep(self) -> None:
+        """Forget the queues that are closed or unused, and find the troubles of the others."""
+        pace, troubles = Pace(), []
+        for group_id, group in list(self._groups.items()):
+            now_ms = self._context.clock.monotonic_ms()
+            for partition, queue in list(group.queues.items()):
+                if not queue.leads or (now_ms - queue.used_ms > UNUSED_MS and not queue.waiters):
+                    queue.close_as_follower()
+                if queue.is_closed:
+                    del group.queues[partition]
+            if not group.queues:
+                del self._groups[group_id]
+            troubles += _troubles_of(group.queues.values(), self._context.clock.wall_ms())
+            await pace.pause_if_due()
+        self.troubles = tuple(troubles[:QUEUES_NAMED_MAX])
+
+    def close(self) -> None:
+        for group in self._groups.values():
+            for queue in group.queues.values():
+                queue.close_as_follower()
+
+
+def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
+    """The first partition of a group whose dead letters wait, and the first that has lost records of late."""
+    waiting = (
+        QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, one.copy_failure[:REASON_SHOWN_MAX])
+        for one in queues
+        if one.copy_failure
+    )
+    lost = (
+        QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, expired_count=one.core.expired_count)
+        for one in queues
+        if one.core.expired_count and abs(wall_ms - one.core.expired_at_ms) < EXPIRY_SHOWN_MS
+    )
+    return [trouble for trouble in (next(waiting, None), next(lost, None)) if trouble is not None]
+
+
+async def _wait_until_open(queues: list[Queue]) -> None:
+    if opening := [queue.opening for queue in queues if not queue.opening.done()]:
+        await asyncio.wait(opening, timeout=OPEN_WAIT_S)
+
+
+class _HttpWaiter:
+    """Waits for records without acquiring them, since its worker waits at other leaders too."""
+
+    __slots__ = ("_max_records", "_queues", "future")
+
+    def __init__(self, queues: list[Queue], max_records: int) -> None:
+        self.future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._queues = queues
+        self._max_records = max_records
+        for queue in queues:
+            queue.add_waiter(self)
+
+    def on_work(self) -> int:
+        self.leave()
+        if self.future.done():
+            return 0
+        self.future.set_result(True)
+        return self._max_records
+
+    def on_timeout(self) -> None:
+        if not self.future.done():
+            self.future.set_result(False)
+
+    def leave(self) -> None:
+        for queue in self._queues:
+            queue.waiters.pop(self, None)

@@ -1,0 +1,404 @@
+"""The records of one partition in one share group, as a pure core: which are given out, to whom, and until when.
+
+It knows offsets only, and keeps the unfinished ones as runs of equal records. Its driver (`queue.py`) says which
+offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20). Invariants:
+- Q1: a record that is accepted or rejected is never available again;
+- Q2: a record ends by an accept, or is counted as dead, dropped or expired;
+- Q3: a record has at most one lock, and only that lock changes it;
+- Q5: a delayed record is not available before its time, and there are never more runs than unfinished records.
+"""
+
+import math
+from bisect import bisect_right
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
+
+NEVER_MS: Final = math.inf
+AVAILABLE: Final = RecordState.AVAILABLE
+ACQUIRED: Final = RecordState.ACQUIRED
+DELAYED: Final = RecordState.DELAYED
+REJECTED: Final = RecordState.REJECTED
+EXHAUSTED: Final = RecordState.EXHAUSTED
+
+
+class Limits(NamedTuple):
+    """The settings of the group that the core needs."""
+
+    deliveries_max: int
+    unfinished_max: int
+    delays_ms: tuple[int, ...]
+    """The wait after the first release of a record, after the second, and so on; the last one repeats."""
+    has_dead_letters: bool
+
+
+class Lock(NamedTuple):
+    """The lock on the records of one answer. Epoch and number name it among all that the partition ever has."""
+
+    epoch: int
+    number: int
+    member_id: str | None
+    """None: the lock of an HTTP worker."""
+    duration_ms: int
+
+
+class Span(NamedTuple):
+    """The offsets from `first` to below `end`, and how often each was delivered."""
+
+    first: int
+    end: int
+    delivery_count: int
+
+
+class Run:
+    """Unfinished records with consecutive offsets and the same state."""
+
+    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "state")
+
+    def __init__(self, first: int, end: int, delivery_count: int) -> None:
+        self.first = first
+        self.end = end
+        self.delivery_count = delivery_count
+        self.state = AVAILABLE
+        self.lock: Lock | None = None
+        self.due_ms = NEVER_MS
+        """The end of the lock or of the delay."""
+        self.is_stored = False
+        """Whether the lock outlives this leader."""
+
+
+class SharePartition:
+    """The state that one leader has opened."""
+
+    def __init__(self, stored: ShareState, limits: Limits, now_ms: float) -> None:
+        """Stored locks and delays begin again at `now_ms`."""
+        self.limits = limits
+        self.epoch = stored.epoch
+        self.reset_epoch = stored.reset_epoch
+        self.next_offset = stored.next_offset
+        self.dead_count = stored.dead_count
+        self.dropped_count = stored.dropped_count
+        self.expired_count = stored.expired_count
+        self.expired_at_ms = stored.expired_at_ms
+        self.unfinished_count = 0
+        self.counts = [0] * len(RecordState)
+        """The unfinished records by state."""
+        self.due_ms = NEVER_MS
+        """No lock or delay ends before this time, which may be too early."""
+        self._stored = stored
+        self._runs: list[Run] = []
+        self._firsts: list[int] = []
+        self._lock_number = 0
+        for one in stored.ranges:
+            run = self._add(one.first_offset, one.first_offset + one.count, one.delivery_count)
+            state = RecordState(one.state)
+            self._set(run, state, now_ms + one.wait_ms if state in (ACQUIRED, DELAYED) else NEVER_MS)
+            if state is ACQUIRED:
+                run.lock, run.is_stored = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms), True
+
+    @property
+    def start_offset(self) -> int:
+        """The first unfinished offset."""
+        return self._firsts[0] if self._firsts else self.next_offset
+
+    # ---- giving records out
+
+    def new_lock(self, member_id: str | None, duration_ms: int) -> Lock:
+        self._lock_number += 1
+        return Lock(self.epoch, self._lock_number, member_id, duration_ms)
+
+    def next_span(self) -> Span | None:
+        """The lowest offsets that may be acquired, whether or not the log has them; None at the limit of locks."""
+        if self.counts[AVAILABLE]:
+            for run in self._runs:
+                if run.state is AVAILABLE:
+                    return Span(run.first, run.end, run.delivery_count)
+        free = self.limits.unfinished_max - self.unfinished_count
+        return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
+
+    def acquire(self, first: int, end: int, lock: Lock) -> None:
+        """Lock the beginning of `next_span`. The lock does not end before `start_lock`."""
+        if first == self.next_offset:
+            self.next_offset = end
+            last = self._runs[-1] if self._runs else None
+            if last is not None and last.end == first and last.lock is lock and last.delivery_count == 1:
+                last.end = end
+                self.counts[ACQUIRED] += end - first
+                self.unfinished_count += end - first
+                return
+            run = self._add(first, end, 0)
+        else:
+            (run,) = self._cut(first, end)
+        assert run.state is AVAILABLE, (first, end, run.state)
+        self._set(run, ACQUIRED, NEVER_MS)
+        run.lock = lock
+        run.delivery_count += 1
+
+    def start_lock(self, first: int, end: int, lock: Lock, now_ms: float) -> None:
+        """Let the time of the lock begin, since its records are sent now."""
+        for run in self._cut(first, end):
+            if run.lock is lock:
+                self._set_due(run, now_ms + lock.duration_ms)
+
+    def give_back(self, first: int, end: int, lock: Lock) -> None:
+        """Undo `acquire` for records that no worker got: this was no delivery."""
+        for run in self._cut(first, end):
+            if run.lock is lock:
+                run.delivery_count -= 1
+                self._set(run, AVAILABLE, NEVER_MS)
+
+    def pass_over(self, first: int, end: int) -> None:
+        """Finish offsets without a record for workers: markers, aborted records, and those that compaction removed.
+
+        `first` is at most `next_offset`. Locks stay, since their workers have the records.
+        """
+        self._finish_unlocked(first, end)
+
+    def drop(self, first: int, end: int) -> None:
+        """As `pass_over`, for records that can't be read."""
+        self.dropped_count += self._finish_unlocked(first, end)
+
+    def lose(self, first: int, end: int, wall_ms: int) -> bool:
+        """As `pass_over`, for offsets that have left the log; returns whether any of them was unfinished."""
+        count = self._finish_unlocked(first, end)
+        if count:
+            self.expired_count += count
+            self.expired_at_ms = wall_ms
+        return count > 0
+
+    def truncate(self, end: int) -> None:
+        """Forget all offsets from `end` on, which the log gives to other records."""
+        if end < self.next_offset:
+            self._remove(self._cut(end, self.next_offset))
+            self.next_offset = end
+
+    def _finish_unlocked(self, first: int, end: int) -> int:
+        assert first <= self.next_offset, (first, self.next_offset)
+        count = self._remove([run for run in self._cut(first, end) if run.state is not ACQUIRED])
+        if end > self.next_offset:
+            count += end - self.next_offset
+            self.next_offset = end
+        return count
+
+    # ---- verdicts
+
+    def is_held_by(self, member_id: str, first: int, end: int) -> bool:
+        """Whether the member has the locks of all these offsets, apart from those below the first unfinished one."""
+        at = max(first, self.start_offset)
+        index = bisect_right(self._firsts, at) - 1
+        while at < end:
+            run = self._runs[index] if 0 <= index < len(self._runs) else None
+            if run is None or not run.first <= at < run.end or run.lock is None or run.lock.member_id != member_id:
+                return False
+            at, index = run.end, index + 1
+        return True
+
+    def settle(self, member_id: str, span: tuple[int, int], verdict: Verdict, now_ms: float) -> None:
+        """Apply a member's verdict to those of the offsets whose locks it has."""
+        held = [run for run in self._cut(*span) if run.lock is not None and run.lock.member_id == member_id]
+        self._settle(held, verdict, now_ms, None)
+
+    def settle_by_lock(
+        self, span: tuple[int, int], lock_id: tuple[int, int], verdict: Verdict, now_ms: float, delay_ms: int | None
+    ) -> list[tuple[int, int]]:
+        """Apply an HTTP worker's verdict to the offsets that have its lock; returns the spans of those that fail.
+
+        `lock_id`: epoch and number. `delay_ms` replaces the delay of a release. A finished record is no failure unless
+        it is renewed, so that a request can be repeated.
+        """
+        first, end = span
+        if lock_id[0] < self.reset_epoch or first >= self.next_offset:
+            return [span]
+        held: list[Run] = []
+        failed = [(self.next_offset, end)] if end > self.next_offset else []
+        end = min(end, self.next_offset)
+        at, is_renewal = first, verdict is Verdict.RENEW
+        for run in self._cut(first, end):
+            if is_renewal and at < run.first:
+                failed.append((at, run.first))
+            at, lock = run.end, run.lock
+            if lock is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
+                held.append(run)
+            elif is_renewal or run.state < REJECTED:
+                failed.append((run.first, run.end))
+        if is_renewal and at < end:
+            failed.append((at, end))
+        self._settle(held, verdict, now_ms, delay_ms)
+        return failed
+
+    def give_back_by_lock(self, lock_id: tuple[int, int]) -> None:
+        """As `give_back`, for all records of an HTTP worker's lock."""
+        for run in list(self._runs):
+            if (lock := run.lock) is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
+                self.give_back(run.first, run.end, lock)
+
+    def release_all(self, member_id: str, now_ms: float) -> bool:
+        """Release the member's records without a delay; returns whether it had any."""
+        runs = [run for run in self._runs if run.lock is not None and run.lock.member_id == member_id]
+        self._release(runs, now_ms, 0)
+        return bool(runs)
+
+    def _settle(self, runs: list[Run], verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
+        if verdict is Verdict.ACCEPT:
+            self._remove(runs)
+        elif verdict is Verdict.RELEASE:
+            self._release(runs, now_ms, delay_ms)
+        elif verdict is Verdict.REJECT:
+            self._give_up(runs, REJECTED)
+        else:
+            for run in runs:
+                assert run.lock is not None
+                run.is_stored = run.lock.member_id is None
+                self._set_due(run, now_ms + run.lock.duration_ms)
+
+    def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
+        delays_ms, exhausted = self.limits.delays_ms, []
+        for run in runs:
+            if run.delivery_count >= self.limits.deliveries_max:
+                exhausted.append(run)
+                continue
+            wait_ms = delay_ms or 0
+            if delay_ms is None and delays_ms:
+                wait_ms = delays_ms[min(run.delivery_count, len(delays_ms)) - 1]
+            self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
+        self._give_up(exhausted, EXHAUSTED)
+
+    def _give_up(self, runs: list[Run], state: RecordState) -> None:
+        if self.limits.has_dead_letters:
+            for run in runs:
+                self._set(run, state, NEVER_MS)
+        else:
+            self.dropped_count += self._remove(runs)
+
+    # ---- time
+
+    def expire(self, now_ms: float) -> bool:
+        """End the locks and delays whose time has come; returns whether there were any."""
+        if now_ms < self.due_ms:
+            return False
+        self.due_ms = NEVER_MS
+        unlocked, has_ended = [], False
+        for run in self._runs:
+            if run.due_ms > now_ms:
+                self.due_ms = min(self.due_ms, run.due_ms)
+                continue
+            has_ended = True
+            if run.state is ACQUIRED:
+                unlocked.append(run)
+            else:
+                self._set(run, AVAILABLE, NEVER_MS)
+        self._release(unlocked, now_ms, 0)
+        return has_ended
+
+    def http_locks_end_ms(self, now_ms: float) -> float:
+        """When the last lock of an HTTP worker ends, unless it is renewed; `now_ms` if there is none."""
+        end_ms = now_ms
+        for run in self._runs:
+            if run.lock is not None and run.lock.member_id is None:
+                end_ms = max(end_ms, min(run.due_ms, now_ms + run.lock.duration_ms))
+        return end_ms
+
+    # ---- dead letters
+
+    def dead_letters(self) -> list[tuple[Span, RecordState]]:
+        """The records that wait to be copied."""
+        runs = (run for run in self._runs if run.state >= REJECTED)
+        return [(Span(run.first, run.end, run.delivery_count), run.state) for run in runs]
+
+    def finish_dead_letters(self, first: int, end: int) -> None:
+        """Finish records that have been copied."""
+        self.dead_count += self._remove([run for run in self._cut(first, end) if run.state >= REJECTED])
+
+    # ---- the stored form
+
+    def stored(self, now_ms: float, *, sequence: int, log_epoch: int) -> ShareState:
+        """The state for the next leader. A delivery whose lock ends with this leader does not count there."""
+        ranges: list[StoredRange] = []
+        for run in self._runs:
+            first, count, state = run.first, run.delivery_count, run.state
+            if run.lock is not None and run.is_stored:
+                lock = run.lock
+                ranges.append(
+                    StoredRange(
+                        first, run.end - first, count, ACQUIRED.value, lock.duration_ms, lock.epoch, lock.number
+                    )
+                )
+                continue
+            if state is ACQUIRED:
+                count, state = count - 1, AVAILABLE
+            wait_ms = max(0, math.ceil(run.due_ms - now_ms)) if state is DELAYED else 0
+            if ranges:
+                last = ranges[-1]
+                is_alike = last.delivery_count == count and last.state == state and last.wait_ms == wait_ms
+                if is_alike and last.first_offset + last.count == first:
+                    first = ranges.pop().first_offset
+            ranges.append(StoredRange(first, run.end - first, count, state.value, wait_ms))
+        return structs.replace(
+            self._stored,
+            sequence=sequence,
+            log_epoch=log_epoch,
+            next_offset=self.next_offset,
+            ranges=ranges,
+            dead_count=self.dead_count,
+            dropped_count=self.dropped_count,
+            expired_count=self.expired_count,
+            expired_at_ms=self.expired_at_ms,
+        )
+
+    # ---- runs
+
+    def _add(self, first: int, end: int, delivery_count: int) -> Run:
+        """Add available records above all others."""
+        run = Run(first, end, delivery_count)
+        self._runs.append(run)
+        self._firsts.append(first)
+        self.counts[AVAILABLE] += end - first
+        self.unfinished_count += end - first
+        return run
+
+    def _set(self, run: Run, state: RecordState, due_ms: float) -> None:
+        """Change the state; the run has no lock afterwards."""
+        self.counts[run.state] -= run.end - run.first
+        self.counts[state] += run.end - run.first
+        run.state, run.lock, run.is_stored = state, None, False
+        self._set_due(run, due_ms)
+
+    def _set_due(self, run: Run, due_ms: float) -> None:
+        run.due_ms = due_ms
+        self.due_ms = min(self.due_ms, due_ms)
+
+    def _cut(self, first: int, end: int) -> list[Run]:
+        """Return the runs of these offsets, after dividing those that reach beyond them."""
+        if first >= end:
+            return []
+        index = self._divide_at(first)
+        return self._runs[index : self._divide_at(end)]
+
+    def _divide_at(self, offset: int) -> int:
+        """Let no run cross `offset`; returns the index of the first run from there on."""
+        index = bisect_right(self._firsts, offset)
+        if not index:
+            return 0
+        run = self._runs[index - 1]
+        if run.first == offset:
+            return index - 1
+        if offset < run.end:
+            rest = Run(offset, run.end, run.delivery_count)
+            rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
+            run.end = offset
+            self._runs.insert(index, rest)
+            self._firsts.insert(index, offset)
+        return index
+
+    def _remove(self, runs: list[Run]) -> int:
+        """Finish the runs; returns the number of their records."""
+        count = 0
+        for run in runs:
+            index = bisect_right(self._firsts, run.first) - 1
+            del self._runs[index], self._firsts[index]
+            self.counts[run.state] -= run.end - run.first
+            count += run.end - run.first
+        self.unfinished_count -= count
+        return count

@@ -1,0 +1,426 @@
+"""One share group in one partition that this broker leads, for one leader epoch: the driver of `SharePartition`.
+
+It opens the stored state, keeps the timer of locks and delays, wakes the workers that wait, and has dead letters
+copied. Every change gets a sequence number, and a request is answered when its number is stored at the coordinator.
+Invariants:
+- Q1, Q3: neither records nor the success of a verdict leave before the state with them is stored. So a leader that has
+  been replaced, or whose group was reset, gives out nothing;
+- a record is copied to the dead letters only after the state that gives it up is stored.
+"""
+
+import asyncio
+from typing import Final, Protocol
+
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
+from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
+from broker.replication.replica import Replica
+from broker.shares.budget import Budget
+from broker.shares.calls import OpenShare, Progress
+from broker.shares.context import ShareContext
+from broker.shares.dead_letters import Letter, Origin, letter_of, send_letters
+from broker.shares.job_log import JobLog, KeptReads
+from broker.shares.jobs import READS_MAX, Acquired, Jobs
+from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
+from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
+from wire.errors import ErrorCode, RefusedError
+from wire.schema import NO_UUID
+
+READ_PAUSE_S: Final = 0.2
+"""After a read has failed."""
+OFFER_S: Final = 0.05
+"""How long records are left to the HTTP workers that were woken for them, before all others are woken too."""
+TIMER_MS_MIN: Final = 5.0
+COPY_PAUSE_S: Final = 1.0
+LETTERS_MAX: Final = 500
+LETTER_BYTES_MAX: Final = 512 * 1024
+"""Of one batch of dead letters, unless its first record is larger."""
+
+
+class Waiter(Protocol):
+    def on_work(self) -> int:
+        """A queue has records, or is closed. Returns how many records the worker will ask for soon."""
+
+
+class Queue:
+    """Used on the node's loop."""
+
+    def __init__(
+        self, context: ShareContext, group_id: str, replica: Replica, writer: StateWriter, kept: KeptReads
+    ) -> None:
+        self.group_id = group_id
+        self.partition = SharedPartition(*replica.key)
+        self.replica = replica
+        self.name = f"{replica.topic}-{replica.partition}"
+        self.leader_epoch = replica.leader_epoch
+        self.writer = writer
+        self.presets: Presets | None = None
+        self.is_open = False
+        self.error: RefusedError | None = None
+        """Why it is closed."""
+        self.sequence = 0
+        """The number of the last change."""
+        self.waiters: dict[Waiter, None] = {}
+        """In the order of their arrival. A waiter removes itself."""
+        self.used_ms = context.clock.monotonic_ms()
+        self.http_used_ms: float | None = None
+        self.copy_failure: str | None = None
+        self._context = context
+        self._clock = context.clock
+        self._saved_sequence = 0
+        self._failure: str | None = "its state is being read"
+        """Why the coordinator has not answered the last call."""
+        self._log = JobLog(replica, kept)
+        self.settings = self._settings()
+        self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
+        self._jobs = Jobs(self.core, replica, self._log)
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms = NEVER_MS
+        self._wake: asyncio.Handle | None = None
+        self._offer: asyncio.TimerHandle | None = None
+        self._is_paused = False
+        self._copying: asyncio.Task[None] | None = None
+        self.opening = context.start_task(self._open())
+        context.purgatory.watch(replica.high_watermark_key, self._on_log_change)
+
+    # ---- opening and closing
+
+    async def _open(self) -> None:
+        pause_s, quorum_id = FIRST_PAUSE_S, self._context.image().quorum_id or NO_UUID
+        call = OpenShare(self.group_id, self.partition, self.leader_epoch, quorum_id)
+        opened: Opened | None = None
+        while self.error is None:
+            try:
+                opened = opened or await self._context.ask_coordinator(self.group_id, call)
+                if self.error is None:
+                    self.presets = self.presets if opened.presets is None else opened.presets
+                    self.apply_settings()
+                    start_offset = await self._start_offset() if opened.state.next_offset == NOT_STARTED else None
+                    if not self.is_closed:
+                        self._load(opened.state, start_offset)
+            except (RefusedError, OutcomeUnknownError) as error:
+                self._failure = error.message
+                if error.code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.FENCED_LEADER_EPOCH):
+                    self.close(RefusedError(error.code, error.message))
+            if self.is_open or self.is_closed:
+                return
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _load(self, state: ShareState, start_offset: int | None) -> None:
+        """Raises RefusedError if this replica does not lead."""
+        replica = self.replica
+        self.apply_settings()
+        core = SharePartition(state, self._limits(), self._clock.monotonic_ms())
+        if start_offset is not None:
+            core.next_offset = start_offset
+        # After an unclean election the log may have other records where the last leader had its own.
+        end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
+        core.truncate(replica.log.log_end_offset if end_offset < 0 else end_offset)
+        if not state.sequence:  # where the group begins, no record has expired
+            core.next_offset = max(core.next_offset, replica.earliest_offset)
+        self.core, self._jobs = core, Jobs(core, replica, self._log)
+        self.sequence = self._saved_sequence = state.sequence
+        self.is_open, self._failure = True, None
+        if not state.sequence or core.next_offset != state.next_offset:
+            self.changed()
+        self._on_progress()
+        self._copy_dead_letters()
+
+    async def _start_offset(self) -> int:
+        """Raises RefusedError while the log can't say where the group starts."""
+        age_ms, committed_only = self.settings.start_age_ms, self.settings.committed_only
+        if age_ms is None:
+            return self.replica.earliest_offset
+        latest = self.replica.latest_offset(committed_only=committed_only)
+        since_ms = max(0, self._clock.wall_ms() - age_ms)
+        found = await self.replica.find_timestamp(since_ms, committed_only=committed_only) if age_ms else None
+        return latest if found is None else found.offset
+
+    @property
+    def is_closed(self) -> bool:
+        return self.error is not None
+
+    @property
+    def leads(self) -> bool:
+        return self.replica.leader_epoch == self.leader_epoch
+
+    def close(self, error: RefusedError) -> None:
+        """Take no more requests. Changes that are not stored yet are still sent, so that fewer jobs run twice."""
+        if self.error is not None:
+            return
+        self.error, self.is_open = error, False
+        self._context.purgatory.unwatch(self.replica.high_watermark_key, self._on_log_change)
+        self._log.forget()
+        for handle in (self._timer, self._wake, self._offer, self._copying):
+            if handle is not None:
+                handle.cancel()
+        for waiter in list(self.waiters):
+            waiter.on_work()
+
+    def close_as_follower(self) -> None:
+        reason = f"broker {self._context.host.broker_id} no longer leads {self.replica.name}: ask its leader"
+        self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
+
+    def unavailable_error(self) -> RefusedError:
+        """Why the queue is not open, or has not stored a change."""
+        reason = f"share group {self.group_id!r} can't store its state of {self.replica.name} now: {self._failure}"
+        return self.error or RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
+
+    # ---- settings
+
+    def set_presets(self, presets: Presets | None) -> None:
+        """Take the presets that the group has got since the state was opened; they never change after that."""
+        if self.presets is None and presets is not None:
+            self.presets = presets
+            self.apply_settings()
+
+    def apply_settings(self) -> None:
+        self.settings = self._settings()
+        self.core.limits = self._limits()
+        self._log.set_isolation(committed_only=self.settings.committed_only)
+        self._on_progress()
+
+    def _settings(self) -> ShareSettings:
+        own = self._context.image().group_configs.get(self.group_id, {})
+        return settings_of(values_in_force(own, self.presets, self._context.groups.settings))
+
+    def _limits(self) -> Limits:
+        settings = self.settings
+        has_dead_letters = settings.dead_letter_topic not in ("", self.replica.topic)
+        return Limits(settings.deliveries_max, settings.unfinished_max, settings.delays_ms, has_dead_letters)
+
+    # ---- storing
+
+    def changed(self) -> int:
+        """Store the core's state soon; returns the number to wait for."""
+        self.sequence += 1
+        self.writer.add(self)
+        self._on_progress()
+        return self.sequence
+
+    def is_saved(self, sequence: int) -> bool:
+        return sequence <= self._saved_sequence
+
+    def to_save(self) -> SavedShare:
+        now_ms = self._clock.monotonic_ms()
+        state = self.core.stored(now_ms, sequence=self.sequence, log_epoch=self.leader_epoch)
+        return SavedShare(self.partition, state, self._http_use(now_ms))
+
+    def on_saved(self, sequence: int) -> None:
+        self._saved_sequence = sequence
+        if self._failure is not None:
+            self._failure = None
+            self._on_progress()
+        self._copy_dead_letters()
+
+    def on_save_failed(self, reason: str) -> None:
+        self._failure = reason
+
+    def on_fenced(self) -> None:
+        reason = f"another leader has opened {self.replica.name} for the group, or the group was reset: try again"
+        self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
+
+    def _store_if_changed(self) -> None:
+        if self._jobs.has_changed:
+            self._jobs.has_changed = False
+            self.changed()
+
+    # ---- giving records out
+
+    def has_work(self) -> bool:
+        """Whether `acquire` is worth a call. Nothing is given out while no state can be stored."""
+        return self.is_open and self._failure is None and not self._is_paused and self._jobs.has_work()
+
+    def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
+        """Lock records. Wait until `sequence` is stored, and then call `deliver` or `give_back`."""
+        if not self.has_work():
+            return None
+        acquired = self._jobs.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
+        if self._jobs.failure is not None:
+            self._is_paused = True
+            self._context.loop.call_later(READ_PAUSE_S, self._resume)
+        self._store_if_changed()
+        return acquired
+
+    def _resume(self) -> None:
+        self._is_paused = False
+        self._on_progress()
+
+    def deliver(self, acquired: Acquired) -> None:
+        """Start the lock of records that are sent now."""
+        now_ms = self._clock.monotonic_ms()
+        for first, end, _ in acquired.spans:
+            self.core.start_lock(first, end, acquired.lock, now_ms)
+        self.replica.counts.bytes_out += sum(map(len, acquired.batches))
+        self._arm()
+
+    def give_back(self, acquired: Acquired) -> None:
+        """Make records available that were not sent; the stored state has them so already."""
+        for first, end, _ in acquired.spans:
+            self.core.give_back(first, end, acquired.lock)
+        self._on_progress()
+
+    def release_all(self, member_id: str) -> None:
+        """End the member's locks, since its session has ended."""
+        if self.is_open and self.core.release_all(member_id, self._clock.monotonic_ms()):
+            self.changed()
+
+    def end_due_locks(self) -> float:
+        """End the locks whose timer is late, before a verdict is judged; returns the time."""
+        now_ms = self._clock.monotonic_ms()
+        if self.core.expire(now_ms):
+            self.changed()
+        return now_ms
+
+    # ---- waiting
+
+    def add_waiter(self, waiter: Waiter) -> None:
+        self.waiters[waiter] = None
+        if self.has_work():  # its last step has ended among offsets without records
+            self._wake_soon()
+
+    def _on_log_change(self) -> None:
+        self._is_paused = False  # also the end of a download is announced so
+        self._wake_soon()
+
+    def _wake_soon(self) -> None:
+        if self._wake is None and (self.waiters or not self.leads):
+            self._wake = self._context.loop.call_soon(self._wake_waiters)
+
+    def _on_progress(self) -> None:
+        if self.is_open:
+            self._arm()
+            self._wake_soon()
+
+    def _wake_waiters(self, *, wakes_all: bool = False) -> None:
+        """Wake the first waiters, as many as there are records for."""
+        self._wake = None
+        if not self.leads:
+            self.close_as_follower()
+        offered = 0
+        while self.waiters and self.has_work():
+            if offered and not wakes_all and offered >= self._available_count():
+                self._offer = self._offer or self._context.loop.call_later(OFFER_S, self._end_offer)
+                return
+            waiter = next(iter(self.waiters))
+            offered += waiter.on_work()
+            if waiter in self.waiters:  # it has found only offsets without records
+                self._wake_soon()
+                return
+
+    def _end_offer(self) -> None:
+        self._offer = None
+        if self._wake is not None:
+            self._wake.cancel()
+        self._wake_waiters(wakes_all=True)
+
+    def _available_count(self) -> int:
+        core = self.core
+        new_count = min(core.limits.unfinished_max - core.unfinished_count, self._log.end_offset - core.next_offset)
+        return core.counts[AVAILABLE] + max(0, new_count)
+
+    def _arm(self) -> None:
+        if self.core.due_ms < self._timer_ms and self.is_open:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_ms = self.core.due_ms
+            wait_ms = max(self._timer_ms - self._clock.monotonic_ms(), TIMER_MS_MIN)
+            self._timer = self._context.loop.call_later(wait_ms / 1000, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer, self._timer_ms = None, NEVER_MS
+        self.end_due_locks()
+        self._arm()
+
+    # ---- dead letters
+
+    @property
+    def _dying_count(self) -> int:
+        return self.core.counts[REJECTED] + self.core.counts[EXHAUSTED]
+
+    def _copy_dead_letters(self) -> None:
+        if self._copying is None and self.is_open and self._dying_count:
+            self._copying = self._context.start_task(self._copy_all())
+
+    async def _copy_all(self) -> None:
+        while self._dying_count:
+            try:
+                await self._copy_some()
+                self.copy_failure = None
+            except (RefusedError, OutcomeUnknownError) as error:
+                self.copy_failure = error.message
+                await asyncio.sleep(COPY_PAUSE_S)
+        self._copying = self.copy_failure = None
+
+    async def _copy_some(self) -> None:
+        sequence, dying = self.sequence, self.core.dead_letters()
+        await self.writer.wait_until_saved()
+        if not self.is_saved(sequence):
+            raise self.unavailable_error()
+        if not self.core.limits.has_dead_letters:  # an operator has removed the setting
+            for span, _ in dying:
+                self.core.drop(span.first, span.end)
+            self.changed()
+            return
+        origin = Origin(self.group_id, self.replica.topic, self.partition.partition)
+        letters = self._read_letters(origin, [(*span, state) for span, state in dying])
+        self._store_if_changed()
+        if letters:
+            await send_letters(self._context, self.settings, origin, list(letters.values()))
+            for offset in letters:
+                self.core.finish_dead_letters(offset, offset + 1)
+            self.changed()
+        elif self._jobs.failure is not None:
+            raise self._jobs.failure
+
+    def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
+        """The copies of the first records, by offset."""
+        jobs, wall_ms, copies_record = self._jobs, self._clock.wall_ms(), self.settings.copies_record
+        jobs.failure, reads_max = None, self._log.read_count + READS_MAX
+        jobs.count_lost(wall_ms)
+        letters: dict[int, Letter] = {}
+        size_bytes = 0
+        for first, end, delivery_count, state in dying:
+            for offset in range(max(first, self.replica.earliest_offset), end):
+                is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
+                if is_full or jobs.failure is not None or self._log.read_count >= reads_max:
+                    return letters
+                if (found := jobs.find(offset, end, wall_ms)) is not None:
+                    try:
+                        record, facts = found.batch.record(offset), (offset, delivery_count, state)
+                        letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
+                        size_bytes += len(letters[offset].fields)
+                    except RefusedError as unreadable:
+                        jobs.drop(offset, offset + 1, unreadable)
+        return letters
+
+    # ---- for operators
+
+    def progress(self) -> Progress:
+        """How far the group is, after finishing the offsets that have left the log or never had a job."""
+        core, jobs = self.core, self._jobs
+        jobs.pass_gaps(self._clock.wall_ms())
+        self._store_if_changed()
+        end_offset = max(self.replica.high_watermark, core.next_offset)
+        oldest_ms = jobs.oldest_timestamp_ms()
+        if not core.unfinished_count and core.next_offset >= end_offset:
+            self._log.forget()
+        return Progress(
+            start_offset=core.start_offset,
+            end_offset=end_offset,
+            lag=core.unfinished_count + end_offset - core.next_offset,
+            acquired_count=core.counts[ACQUIRED],
+            delayed_count=core.counts[DELAYED],
+            dying_count=self._dying_count,
+            dead_count=core.dead_count,
+            dropped_count=core.dropped_count,
+            expired_count=core.expired_count,
+            oldest_ms=oldest_ms,
+            copy_failure=self.copy_failure,
+            http_use=self._http_use(self._clock.monotonic_ms()),
+        )
+
+    def _http_use(self, now_ms: float) -> HttpUse:
+        idle_ms = None if self.http_used_ms is None else int(now_ms - self.http_used_ms)
+        return HttpUse(idle_ms, int(self.core.http_locks_end_ms(now_ms) - now_ms))

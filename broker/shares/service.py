@@ -1,0 +1,72 @@
+"""Share groups on one broker. Its two parts are imported and started by their first use."""
+
+from typing import TYPE_CHECKING
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.coordination.host import HostContext
+from broker.groups.host import GroupHost
+from broker.shares import calls
+from broker.shares.context import ShareContext
+from metadata.broker_reports import QueueTrouble
+from metadata.delta import Delta
+from metadata.image import Image
+
+if TYPE_CHECKING:
+    from broker.shares.directory import ShareDirectory
+    from broker.shares.leader import ShareLeader
+
+
+class Shares:
+    """Used on the node's loop."""
+
+    def __init__(self, host: HostContext, groups: GroupHost, broker_calls: BrokerCalls) -> None:
+        self.context = ShareContext(host, groups, broker_calls)
+        self.running_leader: ShareLeader | None = None
+        self.running_directory: ShareDirectory | None = None
+        groups.on_share_groups_loaded = self._start_directory
+        serve = broker_calls.incoming.serve
+        serve(calls.OpenShare, lambda call: self.directory.open(call))  # noqa: PLW0108 - the part starts at the call
+        serve(calls.SaveShares, lambda call: self.directory.save(call))  # noqa: PLW0108 - as above
+        serve(calls.EnlistWorkers, lambda call: self.directory.enlist(call))  # noqa: PLW0108 - as above
+        serve(calls.InspectShares, lambda call: self.leader.inspect(call))  # noqa: PLW0108 - as above
+        serve(calls.DropShares, lambda call: self.leader.drop(call))  # noqa: PLW0108 - as above
+        serve = broker_calls.records.incoming.serve
+        serve(calls.AwaitJobs, lambda call: self.leader.await_jobs(call))  # noqa: PLW0108 - as above
+        serve(calls.AcquireJobs, lambda call: self.leader.acquire_jobs(call))  # noqa: PLW0108 - as above
+        serve(calls.SettleJobs, lambda call: self.leader.settle_jobs(call))  # noqa: PLW0108 - as above
+        serve(calls.GiveBackJobs, lambda call: self.leader.give_back_jobs(call))  # noqa: PLW0108 - as above
+        serve(calls.AppendDeadLetters, lambda call: self.leader.append_dead_letters(call))  # noqa: PLW0108 - as above
+
+    @property
+    def leader(self) -> "ShareLeader":
+        """The queues in the partitions that this broker leads."""
+        if self.running_leader is None:
+            from broker.shares.leader import ShareLeader  # noqa: PLC0415 - only clusters with share groups need it
+
+            self.running_leader = ShareLeader(self.context)
+        return self.running_leader
+
+    @property
+    def directory(self) -> "ShareDirectory":
+        """The share groups that this broker coordinates."""
+        return self.running_directory or self._start_directory()
+
+    def _start_directory(self) -> "ShareDirectory":
+        if self.running_directory is None:
+            from broker.shares.directory import ShareDirectory  # noqa: PLC0415 - as above
+
+            self.running_directory = ShareDirectory(self.context)
+        return self.running_directory
+
+    @property
+    def troubles(self) -> tuple[QueueTrouble, ...]:
+        return () if self.running_leader is None else self.running_leader.troubles
+
+    def on_image_change(self, _: Image, delta: Delta) -> None:
+        if self.running_leader is not None:
+            self.running_leader.on_image_change(delta)
+
+    async def close(self) -> None:
+        if self.running_leader is not None:
+            self.running_leader.close()
+        await self.context.close()

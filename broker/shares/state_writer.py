@@ -1,0 +1,104 @@
+"""Stores the states of one share group on this broker at the group's coordinator.
+
+One write is under way at a time, and the next one has all changes that have come meanwhile. A write that fails is
+repeated with the latest states until it succeeds or is fenced, so nothing is ever undone.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol
+
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.state import SavedShare
+from broker.shares.calls import SAVE_WAIT_S, SaveShares
+from wire.errors import RefusedError
+
+FIRST_PAUSE_S: Final = 0.01
+PAUSE_S_MAX: Final = 0.25
+
+
+class Saved(Protocol):
+    """The state of one partition."""
+
+    @property
+    def is_closed(self) -> bool: ...
+
+    def to_save(self) -> SavedShare: ...
+
+    def on_saved(self, sequence: int) -> None: ...
+
+    def on_save_failed(self, reason: str) -> None: ...
+
+    def on_fenced(self) -> None: ...
+
+
+class StateWriter:
+    """Used on the node's loop."""
+
+    def __init__(
+        self,
+        group_id: str,
+        save: Callable[[SaveShares], Awaitable[list[bool]]],
+        start_task: Callable[..., asyncio.Task[None]],
+    ) -> None:
+        self._group_id = group_id
+        self._save = save
+        self._start_task = start_task
+        self._loop = asyncio.get_running_loop()
+        self._changed: dict[Saved, None] = {}
+        self._waiting: list[tuple[float, Callable[[], None]]] = []
+        self._is_writing = False
+
+    def add(self, changed: Saved) -> None:
+        """Store this state soon."""
+        self._changed[changed] = None
+        self._start()
+
+    def call_when_saved(self, callback: Callable[[], None]) -> None:
+        """Call back when all changes until now are stored or fenced, or when that has failed for `SAVE_WAIT_S`."""
+        self._waiting.append((self._loop.time() + SAVE_WAIT_S, callback))
+        self._start()
+
+    async def wait_until_saved(self) -> None:
+        """As `call_when_saved`."""
+        future: asyncio.Future[None] = self._loop.create_future()
+        self.call_when_saved(lambda: None if future.done() else future.set_result(None))
+        await future
+
+    def _start(self) -> None:
+        if not self._is_writing:
+            self._is_writing = True
+            self._start_task(self._write_all())
+
+    async def _write_all(self) -> None:
+        pause_s = FIRST_PAUSE_S
+        while self._changed or self._waiting:
+            changed, self._changed = list(self._changed), {}
+            served, self._waiting = self._waiting, []
+            has_failed = bool(changed) and not await self._write(changed)
+            if has_failed:
+                now_s, waiting = self._loop.time(), [*served, *self._waiting]
+                self._waiting = [one for one in waiting if one[0] > now_s]
+                served = [one for one in waiting if one[0] <= now_s]
+                self._changed |= dict.fromkeys(one for one in changed if self._waiting or not one.is_closed)
+            for _, callback in served:
+                callback()
+            if has_failed:
+                await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX) if has_failed else FIRST_PAUSE_S
+        self._is_writing = False
+
+    async def _write(self, changed: list[Saved]) -> bool:
+        shares = [one.to_save() for one in changed]
+        try:
+            outcomes = await self._save(SaveShares(self._group_id, shares))
+        except (RefusedError, OutcomeUnknownError) as error:
+            for one in changed:
+                one.on_save_failed(error.message)
+            return False
+        for one, share, is_saved in zip(changed, shares, outcomes, strict=True):
+            if is_saved:
+                one.on_saved(share.state.sequence)
+            else:
+                one.on_fenced()
+        return True

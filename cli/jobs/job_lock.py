@@ -1,0 +1,70 @@
+"""The lock of one job: its renewals and its verdict, repeated while nodes restart and leaders change.
+
+A node that answers "try again" proves nothing against the lock, which begins again at a new leader. So a lock counts as
+lost only when the cluster says so, or when no node has answered for as long as the lock lasts.
+"""
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
+from cli.terminal.failure import ExitCode, Failure
+
+RETRIABLE: Final = 50003
+PAUSE_S: Final = 0.1
+ATTEMPT_S_MIN: Final = 1.0
+ATTEMPT_S_MAX: Final = 5.0
+SLOW_ANSWER_S: Final = 15.0
+"""For so long a node may hold a request while it waits for a leader or a coordinator."""
+
+
+class LockLostError(Exception):
+    """The job may go to another worker; the argument says why."""
+
+
+class JobLock:
+    def __init__(self, path: str, receipt: str, lock_s: float) -> None:
+        """`path`: that of `records:acknowledge`."""
+        self.renewal_s = lock_s / 3
+        self._path = path
+        self._receipt = receipt
+        self._lock_s = lock_s
+        self._answered_s = time.monotonic()
+
+    def send(self, client: HttpClient, verdict: str, should_give_up: Callable[[], bool], **more: int) -> bool:
+        """Send `accept`, `release`, `reject` or `renew` until it is stored; False if it was given up.
+
+        Raises LockLostError.
+        """
+        client.timeout_s = min(max(self.renewal_s, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
+        while not self._attempt(client, {verdict: [self._receipt], **more}):
+            if should_give_up():
+                return False
+            time.sleep(PAUSE_S)
+        return True
+
+    def keep(self, client: HttpClient, has_ended: threading.Event) -> None:
+        """Renew the lock until the job has ended; raises LockLostError."""
+        while not has_ended.wait(self.renewal_s):
+            self.send(client, "renew", has_ended.is_set)
+
+    def _attempt(self, client: HttpClient, request: object) -> bool:
+        try:
+            failures = client.send("POST", self._path, request, repeatable=True, retry=False)["failures"]
+        except Failure as failure:
+            if failure.exit_code is not ExitCode.UNAVAILABLE:
+                raise LockLostError(failure.message) from None
+            if isinstance(failure, RequestFailure):
+                self._answered_s = time.monotonic()
+            elif time.monotonic() - self._answered_s > self._lock_s + SLOW_ANSWER_S * isinstance(failure, NoAnswer):
+                raise LockLostError(failure.message) from None
+            return False
+        self._answered_s = time.monotonic()
+        if not failures:
+            return True
+        if failures[0]["error_code"] != RETRIABLE:
+            raise LockLostError(failures[0]["message"])
+        client.next_server()  # this node may be cut off from the others
+        return False

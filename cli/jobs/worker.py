@@ -1,0 +1,244 @@
+"""The loop of `kraft work`: the main thread acquires jobs for the free slots, and each job has a thread.
+
+Invariants: a command starts only under a renewed lock, which outlives the partition's leader; it is ended when that
+lock is lost; a job at its last delivery runs with no other, so that a job which kills the worker takes no other along.
+"""
+
+import contextlib
+import signal
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from queue import Empty, SimpleQueue
+from typing import Any, Final
+
+from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.jobs.commands import KILL_AFTER_S, Commands, Process
+from cli.jobs.job_lock import SLOW_ANSWER_S, JobLock, LockLostError
+from cli.records.record_format import ConsumedRecord, parse_records
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import Invocation
+from cli.terminal.rendering import count
+
+SLOTS_MAX: Final = 256
+REJECT_CODE: Final = 65
+"""EX_DATAERR of sysexits.h."""
+WAIT_MS: Final = 10_000
+DRAIN_WAIT_MS: Final = 250
+PAUSE_S: Final = 0.2
+QUIET_S: Final = 5.0
+"""A shorter absence of the cluster is not reported."""
+LAST_VERDICTS_S: Final = 30.0
+"""How long a worker that stops tries to store a verdict."""
+
+Document = Mapping[str, Any]
+
+
+class Worker:
+    def __init__(
+        self,
+        invocation: Invocation,
+        client: HttpClient,
+        group_id: str,
+        topics: list[str],
+        arguments: Sequence[str],
+        *,
+        slots: int,
+    ) -> None:
+        self._invocation = invocation
+        self._client = client
+        self._path = f"{CLUSTER}/share-groups/{segment(group_id)}"
+        self._topics = topics
+        self._slots = slots
+        self._commands = Commands(arguments)
+        self._running_count = 0
+        self._events: SimpleQueue[bool] = SimpleQueue()
+        """For the main thread: True when a job has ended, False for a signal."""
+        self._spare_clients: SimpleQueue[HttpClient] = SimpleQueue()
+        self._servers = list(client.servers)
+        self._signals: list[int] = []
+        self._failure: BaseException | None = None
+        self._stopped_s: float | None = None
+        self._away_since_s: float | None = None
+        self._has_reported_absence = False
+
+    def run(self, *, drains: bool) -> None:
+        """Work until a signal or a failure, with `drains` until the lag is 0; then wait for the running jobs."""
+        usual = {number: signal.signal(number, self._on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
+        try:
+            self._acquire_all(drains=drains)
+        finally:
+            self._stop()
+            self._finish()
+            for number, handler in usual.items():
+                signal.signal(number, handler)
+        if self._failure is not None:
+            raise self._failure
+        if signal.SIGINT in self._signals or len(self._signals) > 1:
+            raise KeyboardInterrupt
+
+    def _on_signal(self, number: int, _: object) -> None:
+        self._signals.append(number)
+        self._stop()
+        self._events.put(False)  # noqa: FBT003 - see `_events`
+
+    def _stop(self) -> None:
+        self._stopped_s = self._stopped_s or time.monotonic()
+        self._client.stop_waiting()
+
+    def _finish(self) -> None:
+        self._count_ended(waits=False)
+        if self._running_count and self._signals:
+            jobs = count(self._running_count, "running job")
+            self._invocation.notice(f"kraft: waiting for {jobs}; another signal ends them")
+        while self._running_count:
+            if len(self._signals) > 1:
+                self._commands.abort()
+            self._count_ended(waits=True)
+        self._commands.close()
+        while not self._spare_clients.empty():
+            self._spare_clients.get().close()
+
+    # ---- the main thread
+
+    def _acquire_all(self, *, drains: bool) -> None:
+        must_be_alone = False
+        while self._stopped_s is None:
+            self._count_ended(waits=False)
+            if self._running_count >= (1 if must_be_alone else self._slots):
+                self._count_ended(waits=True)
+                continue
+            answer = self._acquire(DRAIN_WAIT_MS if drains else WAIT_MS)
+            records = [] if answer is None else answer["records"]
+            for record in records:
+                self._running_count += 1
+                threading.Thread(target=self._work, args=(record, answer and answer["lock_ms"] / 1000)).start()
+            must_be_alone = answer is not None and answer["last_delivery_waits"]
+            must_be_alone |= any(record["is_last_delivery"] for record in records)
+            self._count_ended(waits=False)
+            if drains and answer is not None and not records and not self._running_count and self._is_drained():
+                return
+
+    def _count_ended(self, *, waits: bool) -> None:
+        with contextlib.suppress(Empty):
+            self._running_count -= self._events.get(block=waits)
+            while True:
+                self._running_count -= self._events.get_nowait()
+
+    def _acquire(self, wait_ms: int) -> Document | None:
+        request = {
+            "topics": self._topics,
+            "max_records": self._slots - self._running_count,
+            "timeout": wait_ms,
+            "is_busy": self._running_count > 0,
+        }
+        with self._patiently():
+            self._client.timeout_s = SLOW_ANSWER_S
+            path = f"{self._path}/records:acquire"
+            answer: Document = self._client.send("POST", path, request, retry=False, wait_s=wait_ms / 1000)
+            return answer
+        return None
+
+    def _is_drained(self) -> bool:
+        with self._patiently():
+            partitions = self._client.get(self._path)["partitions"]
+            own = [one for one in partitions if one["topic_name"] in self._topics]
+            return {*self._topics} == {one["topic_name"] for one in own} and all(one["lag"] == 0 for one in own)
+        return False
+
+    @contextlib.contextmanager
+    def _patiently(self) -> Iterator[None]:
+        """End the block with a pause if the cluster is unavailable."""
+        began_s = time.monotonic()
+        try:
+            yield
+        except Failure as failure:
+            if self._stopped_s is not None:
+                return
+            if failure.exit_code is not ExitCode.UNAVAILABLE:
+                raise
+            self._away_since_s = self._away_since_s or max(began_s, time.monotonic() - PAUSE_S)
+            away_s = time.monotonic() - self._away_since_s
+            if away_s >= (self._invocation.timeout_s or float("inf")):
+                raise
+            if away_s >= QUIET_S and not self._has_reported_absence:
+                self._has_reported_absence = True
+                self._invocation.notice(f"kraft: {failure.message}; still trying")
+            self._client.next_server()
+            time.sleep(getattr(failure, "document", {}).get("retry_after_s") or PAUSE_S)
+        else:
+            self._away_since_s, self._has_reported_absence = None, False
+            self._servers = list(self._client.servers)
+
+    # ---- the thread of a job
+
+    def _work(self, document: Document, lock_s: float) -> None:
+        topic, partition, delivery_count = document["topic_name"], document["partition_id"], document["delivery_count"]
+        name = f"{topic}-{partition} offset {document['offset']}, delivery {delivery_count}"
+        lock = JobLock(f"{self._path}/records:acknowledge", document["receipt"], lock_s)
+        try:
+            with self._spare_client() as client:
+                if lock.send(client, "renew", self._is_overdue):
+                    record = parse_records(topic, partition, [dict(document)]).record(0)
+                    self._report(name, self._run(client, lock, record, delivery_count), document)
+        except LockLostError as lost:
+            self._invocation.notice(f"kraft: {name}: {lost}")
+        except Exception as error:  # noqa: BLE001 - the main thread raises it
+            self._failure = self._failure or error
+            self._stop()
+        finally:
+            self._events.put(True)  # noqa: FBT003 - see `_events`
+
+    def _run(self, client: HttpClient, lock: JobLock, record: ConsumedRecord, delivery_count: int) -> int:
+        """Run the command and send the verdict; returns the exit code. Raises LockLostError and OSError."""
+        code, has_ended, losses = -signal.SIGKILL.value, threading.Event(), list[LockLostError]()
+        try:
+            process = self._commands.start(record, delivery_count)
+        except OSError:
+            lock.send(client, "release", lambda: True, delay_ms=0)
+            raise
+        if process is not None:
+            keeper = threading.Thread(target=self._keep, args=(lock, process, has_ended, losses), daemon=True)
+            keeper.start()
+            code = self._commands.wait(process)
+            has_ended.set()
+            if losses:
+                raise LockLostError(f"its command was ended: {losses[0]}")
+        verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
+        ended_s = time.monotonic()
+        if not lock.send(client, verdict, lambda: self._is_overdue(ended_s)):
+            raise LockLostError(f"the cluster has not confirmed the {verdict}")
+        return code
+
+    def _keep(self, lock: JobLock, process: Process, has_ended: threading.Event, losses: list[LockLostError]) -> None:
+        try:
+            with self._spare_client() as client:
+                lock.keep(client, has_ended)
+        except LockLostError as lost:
+            if not has_ended.is_set():
+                losses.append(lost)
+                self._commands.send(process, signal.SIGTERM)
+                if not has_ended.wait(KILL_AFTER_S):
+                    self._commands.send(process, signal.SIGKILL)
+
+    def _is_overdue(self, since_s: float = 0.0) -> bool:
+        if self._stopped_s is None:
+            return False
+        return len(self._signals) > 1 or time.monotonic() - max(since_s, self._stopped_s) > LAST_VERDICTS_S
+
+    def _report(self, name: str, code: int, document: Document) -> None:
+        if code:
+            how = f"exit code {code}" if code > 0 else signal.strsignal(-code)
+            is_given_up = code == REJECT_CODE or document["is_last_delivery"]
+            self._invocation.notice(f"kraft: {name}: {how}, {'given up' if is_given_up else 'it will run again'}")
+
+    @contextlib.contextmanager
+    def _spare_client(self) -> Iterator[HttpClient]:
+        try:
+            client = self._spare_clients.get_nowait()
+        except Empty:
+            client = HttpClient(self._servers)
+        try:
+            yield client
+        finally:
+            self._spare_clients.put(client)

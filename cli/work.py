@@ -1,0 +1,78 @@
+"""`kraft work`: run a command for each record of a queue."""
+
+import shutil
+
+import click
+
+from cli.client.http_client import HttpClient
+from cli.client.node_servers import add_nodes
+from cli.completion import complete_groups, complete_topics
+from cli.jobs.worker import SLOTS_MAX, Worker
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import KraftCommand, command, current
+
+_COMMAND: str = "kraft.work.command"
+
+
+class _WorkCommand(KraftCommand):
+    """Keeps what follows `--` from click, which would add it to the topics."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        end = args.index("--") if "--" in args else len(args)
+        ctx.meta[_COMMAND] = args[end + 1 :]
+        return super().parse_args(ctx, args[:end])
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return [*super().collect_usage_pieces(ctx), "-g GROUP -- COMMAND [ARGUMENT...]"]
+
+
+@command(cls=_WorkCommand)
+@click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
+@click.option(
+    *("-g", "--group", "group_id"),
+    metavar="GROUP",
+    required=True,
+    shell_complete=complete_groups,
+    help="The share group; all its workers share the jobs.",
+)
+@click.option(
+    *("-j", "--jobs", "slots"),
+    type=click.IntRange(1, SLOTS_MAX),
+    default=1,
+    metavar="N",
+    help="Run up to N jobs at a time.  [default: 1]",
+)
+@click.option("--drain", is_flag=True, help="End when the group has finished all jobs of these topics.")
+def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> None:
+    """Run a command for each record of topics; every record goes to one worker of the group.
+
+    \b
+      kraft work mails -g senders -j 4 -- ./send-mail
+      kraft work dlq.senders -g senders.again --drain -- ./send-mail
+
+    \b
+    The command gets the record's value on its standard input, and
+      KRAFT_TOPIC  KRAFT_PARTITION  KRAFT_OFFSET  KRAFT_DELIVERY_COUNT
+      KRAFT_KEY      unset without a key, or if it is too long or has a NUL
+      KRAFT_HEADERS  as JSON; unset if that is too long
+
+    \b
+    Its exit code says what becomes of the job
+      0        it is done
+      65       it goes to the dead letters in the topic dlq.GROUP
+      another  it runs again after 1 s, 10 s, 1 min and 5 min, then as with 65
+
+    A new group begins with the oldest record; kraft group config changes that and the delays. A job may run for any
+    time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. The
+    worker waits for a cluster that is away, or with --timeout for that long.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
+    if not arguments:
+        raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
+    if not group_id:
+        raise click.UsageError("-g is empty: name the group.")
+    if shutil.which(arguments[0]) is None:
+        raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
+    client = HttpClient.of(invocation)
+    add_nodes(invocation, client)
+    Worker(invocation, client, group_id, list(dict.fromkeys(topics)), arguments, slots=slots).run(drains=drain)

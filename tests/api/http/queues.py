@@ -1,0 +1,71 @@
+"""A queue on real nodes, as HTTP workers and operators use it."""
+
+import asyncio
+import itertools
+
+from tests.api.http.real_groups import C
+from tests.waiting import until
+
+_numbers = itertools.count()
+
+
+class HttpQueue:
+    """A topic and a share group of one name, which no other test of the cluster has."""
+
+    def __init__(self, api):
+        self.api = api
+        self.name = f"q{next(_numbers)}"
+        self.path = f"{C}/share-groups/{self.name}"
+
+    async def create(self, *values, partitions=1, replicas=1, topic=None, **settings):
+        """In the names of settings an underscore stands for a dot; `topic` has those of the topic."""
+        self.topic = await self.api.cluster.create(self.name, partitions, replicas, **topic or {})
+        await self.configure(**settings)
+        if values:
+            await self.produce(*values)
+        return self
+
+    async def configure(self, **settings):
+        changes = [{"name": name.replace("_", "."), "value": str(value)} for name, value in settings.items()]
+        if changes:
+            answer = await self.api("POST", f"{C}/groups/{self.name}/configs:alter", json={"data": changes})
+            assert 204 == answer.status, answer
+            nodes = self.api.cluster.running_nodes
+            await until(lambda: len({node.image.applied_index for node in nodes}) == 1)
+
+    async def produce(self, *values, partition=0):
+        await self.api.produce(self.name, partition, *values)
+
+    async def ask(self, max_records=10, *, node=1, headers=None, **fields):
+        body = {"topics": [self.name], "max_records": max_records, **fields}
+        return await self.api("POST", f"{self.path}/records:acquire", json=body, node=node, headers=headers)
+
+    async def acquire(self, max_records=10, **fields):
+        answer = await self.ask(max_records, **fields)
+        assert 200 == answer.status, answer
+        return answer.body["records"]
+
+    async def acknowledge(self, verdict, records, *, node=1, **fields):
+        """The error code for each record."""
+        receipts = [record["receipt"] for record in records]
+        body = {verdict: receipts, **fields}
+        answer = await self.api("POST", f"{self.path}/records:acknowledge", json=body, node=node)
+        assert 207 == answer.status, answer
+        codes = {one["receipt"]: one["error_code"] for one in answer.body["successes"] + answer.body["failures"]}
+        return [codes[receipt] for receipt in receipts]
+
+    async def described(self, node=1, **expected):
+        """The group, once it has these values."""
+        async with asyncio.timeout(60):
+            while True:
+                answer = await self.api("GET", self.path, node=node)
+                if answer.status == 200 and expected == {name: answer.body[name] for name in expected}:
+                    return answer.body
+                await asyncio.sleep(0.02)
+
+    async def dead_letters(self):
+        return (await self.api.fetch(f"dlq.{self.name}")).body["records"]
+
+
+def deliveries(records):
+    return [(record["value"]["data"], record["delivery_count"]) for record in records]

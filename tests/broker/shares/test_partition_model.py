@@ -1,0 +1,202 @@
+"""The core of a share partition does what a plain dictionary of records does, whatever happens (Q1, Q2, Q3, Q4, Q5)."""
+
+import random
+from dataclasses import dataclass
+
+import pytest
+
+from broker.coordination.versioned import decode_versioned, encode_versioned
+from broker.groups.share.state import RecordState, ShareState, Verdict
+from broker.shares.partition import Limits, Lock, SharePartition
+
+AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED = RecordState
+MEMBERS = ("a", "b", None)
+
+
+@dataclass
+class Job:
+    state: RecordState = AVAILABLE
+    count: int = 0
+    lock: Lock | None = None
+    due_ms: float = float("inf")
+    is_stored: bool = False
+
+
+class Walk:
+    """The core and the dictionary, with one method for each event."""
+
+    def __init__(self, seed):
+        self.draw = draw = random.Random(seed)
+        delays_ms = draw.choice([(), (30,), (0, 20, 200)])
+        self.limits = Limits(draw.choice([1, 2, 5]), draw.choice([1, 7, 60]), delays_ms, draw.random() < 0.7)
+        self.now_ms, self.next_offset = 0, draw.choice([0, 1000])
+        self.core = SharePartition(ShareState(epoch=1, next_offset=self.next_offset), self.limits, 0)
+        self.jobs: dict[int, Job] = {}
+        self.locks: list[Lock] = []
+        self.ends = {"dead": 0, "dropped": 0, "expired": 0}
+
+    def span(self):
+        first = self.draw.choice([*self.jobs, self.next_offset]) - self.draw.choice([0, 0, 0, 2])
+        return first, first + self.draw.choice([1, 1, 2, 5])
+
+    def acquire(self):
+        available = sorted(offset for offset, job in self.jobs.items() if job.state is AVAILABLE)
+        span = self.core.next_span()
+        if not available and len(self.jobs) >= self.limits.unfinished_max:
+            assert span is None
+            return
+        assert (available or [self.next_offset])[0] == span.first
+        lock = self.core.new_lock(self.draw.choice(MEMBERS), self.draw.choice([50, 400]))
+        assert lock[:2] not in [one[:2] for one in self.locks]
+        self.locks.append(lock)
+        end = min(span.end, span.first + self.draw.randint(1, 9))
+        for first, last in (span.first, (span.first + end) // 2), ((span.first + end) // 2, end):  # two batches
+            if first < last:
+                self.core.acquire(first, last, lock)
+        self.next_offset = max(self.next_offset, end)
+        if self.draw.random() < 0.1:
+            self.core.give_back(span.first, end, lock)
+            self.jobs |= {offset: self.jobs.get(offset, Job()) for offset in range(span.first, end)}
+            return
+        self.core.start_lock(span.first, end, lock, self.now_ms)
+        for offset in range(span.first, end):
+            job = self.jobs.get(offset, Job())
+            assert (AVAILABLE, span.delivery_count) == (job.state, job.count)
+            self.jobs[offset] = Job(ACQUIRED, job.count + 1, lock, self.now_ms + lock.duration_ms)
+
+    def judge(self, offset, verdict, delay_ms=None):
+        job, delays_ms = self.jobs[offset], self.limits.delays_ms or (0,)
+        if verdict is Verdict.ACCEPT:
+            del self.jobs[offset]
+        elif verdict is Verdict.RENEW:
+            job.due_ms, job.is_stored = self.now_ms + job.lock.duration_ms, job.lock.member_id is None
+        elif verdict is Verdict.RELEASE and job.count < self.limits.deliveries_max:
+            wait_ms = delays_ms[min(job.count, len(delays_ms)) - 1] if delay_ms is None else delay_ms
+            self.jobs[offset] = (
+                Job(DELAYED, job.count, None, self.now_ms + wait_ms) if wait_ms else Job(count=job.count)
+            )
+        elif self.limits.has_dead_letters:
+            self.jobs[offset] = Job(REJECTED if verdict is Verdict.REJECT else EXHAUSTED, job.count)
+        else:
+            del self.jobs[offset]
+            self.ends["dropped"] += 1
+
+    def held_by(self, member_id):
+        return [offset for offset, job in self.jobs.items() if job.lock and job.lock.member_id == member_id]
+
+    def acknowledge(self):
+        member_id, (first, end), verdict = self.draw.choice("ab"), self.span(), self.draw.choice([*Verdict])
+        counted = range(max(first, min(self.jobs, default=self.next_offset)), end)
+        is_held = set(counted) <= set(self.held_by(member_id))
+        assert is_held == self.core.is_held_by(member_id, first, end)
+        if is_held:
+            self.core.settle(member_id, (first, end), verdict, self.now_ms)
+            for offset in counted:
+                self.judge(offset, verdict)
+
+    def send_receipts(self):
+        (first, end), verdict, delay_ms = self.span(), self.draw.choice([*Verdict]), self.draw.choice([None, 0, 70])
+        lock = self.jobs.get(first, Job()).lock or self.draw.choice(self.locks or [Lock(1, 99, None, 1)])
+        failed = self.core.settle_by_lock((first, end), lock[:2], verdict, self.now_ms, delay_ms)
+        expected = []
+        for offset in range(first, end):
+            job = self.jobs.get(offset)
+            if job is not None and job.lock == lock and lock.member_id is None:
+                self.judge(offset, verdict, delay_ms)
+            elif verdict is Verdict.RENEW or offset >= self.next_offset or (job and job.state < REJECTED):
+                expected.append(offset)
+        assert expected == sorted(offset for span in failed for offset in range(*span))
+
+    def close_session(self):
+        held = self.held_by("a")
+        assert bool(held) == self.core.release_all("a", self.now_ms)
+        for offset in held:
+            self.judge(offset, Verdict.RELEASE, 0)
+
+    def wait(self):
+        self.now_ms += self.draw.choice([1, 19, 30, 50])
+        due = [offset for offset, job in self.jobs.items() if job.due_ms <= self.now_ms]
+        assert bool(due) == self.core.expire(self.now_ms)
+        for offset in due:
+            if self.jobs[offset].state is ACQUIRED:
+                self.judge(offset, Verdict.RELEASE, 0)
+            else:
+                self.jobs[offset] = Job(count=self.jobs[offset].count)
+
+    def lose_records(self):
+        first, end = self.span()
+        gone = [offset for offset in range(first, end) if self.jobs.get(offset, Job(ACQUIRED)).state is not ACQUIRED]
+        self.jobs = {offset: job for offset, job in self.jobs.items() if offset not in gone}
+        if self.draw.random() < 0.5:
+            self.core.pass_over(first, end)
+        else:
+            self.core.lose(first, end, 7)
+            self.ends["expired"] += len(gone) + max(0, end - self.next_offset)
+        self.next_offset = max(self.next_offset, end)
+
+    def copy_dead_letters(self):
+        dying = {offset: (job.count, job.state) for offset, job in self.jobs.items() if job.state >= REJECTED}
+        listed = self.core.dead_letters()
+        assert dying == {offset: (span[2], state) for span, state in listed for offset in range(span.first, span.end)}
+        for offset in sorted(dying)[:3]:
+            self.core.finish_dead_letters(offset, offset + 1)
+            del self.jobs[offset]
+            self.ends["dead"] += 1
+
+    def change_leader(self):
+        stored = decode_versioned(
+            ShareState, encode_versioned(self.core.stored(self.now_ms, sequence=1, log_epoch=0), 0)
+        )
+        assert len(stored.ranges) <= len(self.jobs)
+        shift_ms = self.draw.randint(-500, 500)  # another clock
+        self.now_ms += shift_ms
+        state = ShareState(
+            **{name: getattr(stored, name) for name in stored.__struct_fields__} | {"epoch": stored.epoch + 1}
+        )
+        self.core = SharePartition(state, self.limits, self.now_ms)
+        for offset, job in self.jobs.items():
+            if job.state is ACQUIRED and not job.is_stored:
+                self.jobs[offset] = Job(count=job.count - 1)
+            else:
+                job.due_ms = self.now_ms + job.lock.duration_ms if job.lock else job.due_ms + shift_ms
+
+    def check(self):
+        core = self.core
+        runs = [(offset, run) for run in core._runs for offset in range(run.first, run.end)]
+        found = [(at, Job(run.state, run.delivery_count, run.lock, run.due_ms, run.is_stored)) for at, run in runs]
+        assert sorted(self.jobs.items()) == found
+        assert [sum(job.state is state for job in self.jobs.values()) for state in RecordState] == core.counts
+        assert self.limits.unfinished_max >= len(self.jobs) == core.unfinished_count >= len(core._runs)
+        assert (min(self.jobs, default=self.next_offset), self.next_offset) == (core.start_offset, core.next_offset)
+        assert self.ends == {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count}
+
+
+EVENTS = {
+    Walk.acquire: 6,
+    Walk.acknowledge: 5,
+    Walk.send_receipts: 5,
+    Walk.wait: 3,
+    Walk.copy_dead_letters: 2,
+    Walk.close_session: 0.5,
+    Walk.lose_records: 0.5,
+    Walk.change_leader: 0.5,
+}
+
+
+@pytest.mark.parametrize("count", [25, pytest.param(300, marks=pytest.mark.long)])
+def test_the_core_is_a_dictionary_of_records(count):
+    for _ in range(count):
+        walk = Walk(random.getrandbits(32))
+        for event in walk.draw.choices([*EVENTS], [*EVENTS.values()], k=400):
+            event(walk)
+            walk.check()
+
+
+def test_a_million_finished_records_leave_a_hundred_bytes():
+    core = SharePartition(ShareState(next_offset=0), Limits(5, 2000, (), has_dead_letters=False), 0)
+    core.acquire(0, 1, core.new_lock("slow", 1))
+    while core.next_offset < 1_000_000:
+        first = core.next_offset
+        core.acquire(first, first + 1000, core.new_lock("a", 1))
+        core.settle("a", (first, first + 1000), Verdict.ACCEPT, 0)
+    assert len(encode_versioned(core.stored(0, sequence=1, log_epoch=0), 0)) < 120

@@ -1,0 +1,135 @@
+"""`kraft work` as a process of its own, with real commands, against real nodes."""
+
+import asyncio
+import contextlib
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+import pytest_asyncio
+
+from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.real_groups import group_cluster
+from tests.broker.nodes import FAST
+from tests.waiting import until
+from wire.record_batch import build_batch
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+HOLD = "echo $$ >> pids; while [ ! -e go ]; do sleep 0.05; done; cat >> done"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    async with group_cluster(tmp_path_factory.mktemp("work"), size=1) as api:
+        yield api
+
+
+@contextlib.asynccontextmanager
+async def worker(queue, folder, script, *options):
+    servers = ",".join(f"127.0.0.1:{one.http.port}" for one in queue.api.cluster.nodes)
+    process = await asyncio.create_subprocess_exec(
+        Path(sys.executable).with_name("kraft"),
+        *("work", queue.name, "-g", queue.name, "-b", servers, *options, "--", "sh", "-c", script),
+        cwd=folder,
+        env={name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")},
+        stderr=asyncio.subprocess.PIPE,
+    )
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.communicate()
+
+
+async def ended(process, code=0):
+    errors = (await process.communicate())[1].decode()
+    assert code == process.returncode, errors
+    return errors
+
+
+def lines(path):
+    return path.read_text().splitlines() if path.exists() else []
+
+
+def is_running(pid):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    return False
+
+
+async def test_the_exit_code_decides_and_drain_waits_for_every_retry(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create(
+        "fine", "flaky", "bad", "broken", share_retry_delays_ms="50", share_delivery_count_limit=3
+    )
+    replica = nodes.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    replica.append_now(build_batch([(b"k", b"facts", [("h", b"1")], 1)]), acks=1)
+    script = """job=$(cat); echo "$job $KRAFT_DELIVERY_COUNT" >> runs
+    case $job$KRAFT_DELIVERY_COUNT in
+        flaky1|broken?) exit 1;;
+        bad?) exit 65;;
+        facts?) echo "$KRAFT_TOPIC $KRAFT_PARTITION $KRAFT_OFFSET $KRAFT_KEY $KRAFT_HEADERS" > facts;;
+    esac"""
+    async with worker(queue, tmp_path, script, "-j", "3", "--drain") as process:
+        errors = await ended(process)
+    runs = ["bad 1", "broken 1", "broken 2", "broken 3", "facts 1", "fine 1", "flaky 1", "flaky 2"]
+    assert runs == sorted(lines(tmp_path / "runs"))
+    assert ["bad", "broken"] == await nodes.values(f"dlq.{queue.name}")
+    *facts, headers = lines(tmp_path / "facts")[0].split(" ", 4)
+    assert [queue.name, "0", "4", "k"] == facts
+    assert "h" in json.dumps(json.loads(headers))
+    assert (3, 2) == (errors.count("it will run again"), errors.count("given up"))
+
+
+async def test_a_signal_lets_the_running_job_finish_and_takes_no_other(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("first", "second")
+    async with worker(queue, tmp_path, HOLD) as process:
+        await until(lambda: lines(tmp_path / "pids"))
+        process.send_signal(signal.SIGTERM)
+        assert b"waiting for 1 running job" in await process.stderr.readline()
+        (tmp_path / "go").touch()
+        await ended(process)
+    assert ["first"] == lines(tmp_path / "done")
+    assert [("second", 1)] == deliveries(await queue.acquire())
+
+
+async def test_a_killed_worker_takes_its_command_along_and_the_job_comes_again(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("job", share_record_lock_duration_ms=1000)
+    async with worker(queue, tmp_path, HOLD) as process:
+        await until(lambda: lines(tmp_path / "pids"))
+        process.kill()
+        await until(lambda: not is_running(lines(tmp_path / "pids")[0]))
+    assert [("job", 2)] == deliveries(await queue.acquire(timeout=60_000))
+
+
+@pytest.mark.long
+async def test_a_job_that_kills_its_worker_ends_alone_in_the_dead_letters(nodes, tmp_path):
+    settings = {"share_record_lock_duration_ms": 1000, "share_delivery_count_limit": 3}
+    queue = await HttpQueue(nodes).create("a", "poison", "b", "c", **settings)
+    script = "job=$(cat); [ $job != poison ] || { sleep 0.1; kill -s KILL $PPID; }; sleep 0.5; echo $job >> done"
+    codes = []
+    while 0 not in codes:
+        async with worker(queue, tmp_path, script, "-j", "4", "--drain") as process:
+            codes.append(await process.wait())
+    assert [*[-signal.SIGKILL] * 3, 0] == codes
+    assert ["poison"] == await nodes.values(f"dlq.{queue.name}")
+    assert {*"abc"} == set(lines(tmp_path / "done"))
+
+
+@pytest.mark.long
+async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tmp_path):
+    async with group_cluster(tmp_path, settings=[*FAST, "default.replication.factor=3"]) as api:
+        queue = await HttpQueue(api).create("long", replicas=3, share_record_lock_duration_ms=6000)
+        async with worker(queue, tmp_path, HOLD, "-j", "2", "--drain") as process:
+            await until(lambda: lines(tmp_path / "pids"))
+            for number in 1, 2, 3:
+                await api.cluster.members[number].stop()
+                await asyncio.sleep(3)
+                await api.cluster.start_node(number)
+                await until(lambda: all(one.is_ready and one.node.health().healthy for one in api.cluster.nodes))
+            (tmp_path / "go").touch()
+            await ended(process)
+        assert (1, ["long"]) == (len(lines(tmp_path / "pids")), lines(tmp_path / "done"))

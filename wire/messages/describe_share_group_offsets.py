@@ -1,0 +1,61 @@
+"""DescribeShareGroupOffsets: the first unfinished offset of a share group in each partition, and its lag (KIP-1226)."""
+
+from typing import Annotated, ClassVar
+from uuid import UUID
+
+from wire.messages.api import Api, ApiKey
+from wire.schema import NO_UUID, Int16, Int32, Int64, Message, Versions, empty, since
+
+VERSIONS = Versions(0, 1, flexible_from=0)
+
+
+class RequestTopic(Message, frozen=True):
+    topic_name: str = ""
+    partitions: list[Int32] = empty()
+
+
+class RequestGroup(Message, frozen=True):
+    """`topics` null: all that the group has offsets of."""
+
+    group_id: str = ""
+    topics: list[RequestTopic] | None = empty()
+
+
+class DescribeShareGroupOffsetsRequest(Message, frozen=True):
+    wire_versions: ClassVar = VERSIONS
+
+    groups: list[RequestGroup] = empty()
+
+
+class ResponsePartition(Message, frozen=True):
+    partition_index: Int32 = 0
+    start_offset: Int64 = 0
+    leader_epoch: Int32 = 0
+    lag: Annotated[Int64, since(1)] = -1
+    error_code: Int16 = 0
+    error_message: str | None = None
+
+
+class ResponseTopic(Message, frozen=True):
+    topic_name: str = ""
+    topic_id: UUID = NO_UUID
+    partitions: list[ResponsePartition] = empty()
+
+
+class ResponseGroup(Message, frozen=True):
+    group_id: str = ""
+    topics: list[ResponseTopic] = empty()
+    error_code: Int16 = 0
+    error_message: str | None = None
+
+
+class DescribeShareGroupOffsetsResponse(Message, frozen=True):
+    wire_versions: ClassVar = VERSIONS
+
+    throttle_time_ms: Int32 = 0
+    groups: list[ResponseGroup] = empty()
+
+
+DESCRIBE_SHARE_GROUP_OFFSETS = Api(
+    ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse
+)
