@@ -19,6 +19,10 @@ FULL_BYTES: Final = 1 << 20
 """A write may fail with a few blocks left, and a node that ends may have freed some."""
 
 
+class StartError(Exception):
+    """The node cannot start; the message is one line that says what to do."""
+
+
 def full_disk_message(error: BaseException, config: NodeConfig) -> str | None:
     """What to say if a lack of space caused `error`; else None."""
     cause: BaseException | None = error

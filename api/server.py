@@ -11,7 +11,6 @@ import contextlib
 import os
 import signal
 import sys
-import uuid
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
@@ -19,40 +18,34 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
-from api.exit_messages import cannot_join_quorum, cannot_listen, full_disk_message
+from api.exit_messages import StartError, cannot_join_quorum, cannot_listen, full_disk_message
 from api.garbage_collection import GarbageCollection
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.registry import SERVED
 from api.kafka.settings import KafkaSettings
+from api.node_identity import ALONE_S, format_node, identity_of, name_metadata_directory
 from api.node_tls import NodeTls, admit_older_brokers, read_node_tls
 from api.systemd import Systemd
 from broker import event_log, log_file
 from broker.access.first_user import create_first_user
 from broker.configuration import descriptors
 from broker.configuration.config import load_config
-from broker.configuration.config_values import ConfigError, is_loopback
-from broker.configuration.jaas import jaas_users
+from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import (
     Formation,
     MetaProperties,
-    check_meta_properties,
     forget_formation,
-    format_directory,
-    new_cluster_id,
-    read_formation,
     read_meta_properties,
-    write_meta_properties,
 )
 from broker.configuration.node_config import NodeConfig
 from broker.errors import ForeignMetadataError
 from broker.fetches.partition_fetches import READ_ALL_S
-from broker.formation.formation_users import create_users, drop_users, plan_users, with_credentials
-from broker.formation.voter_formation import VoterFormation, cluster_of_records
+from broker.formation.formation_users import create_users
 from broker.machine import THIS_MACHINE
 from broker.node import Node
-from kraft.errors import DamagedError, OtherHistoryError, WrongVotersError
+from kraft.errors import DamagedError, OlderCopyError, OtherHistoryError, WrongVotersError
 from kraft.formation import set_journal_aside
 from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
@@ -69,8 +62,6 @@ EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
 READY_POLL_S: Final = 0.01
 NOT_READY_LOG_S: Final = 10.0
-ALONE_S: Final = 1.0
-"""If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
 DRAIN_S: Final = 5.0
 STOP_S: Final = 8.0
 """The time for the handover and the drain together: Docker kills a container that has not stopped after 10 s."""
@@ -79,10 +70,6 @@ KAFKA_IDLE_S: Final = 600.0
 """As in Kafka, whose clients close idle connections after 9 minutes."""
 HTTP_IDLE_S: Final = 75.0
 """Above the 15 to 60 s for which HTTP clients and proxies keep an idle connection in their pools."""
-
-
-class StartError(Exception):
-    """The node cannot start; the message is one line that says what to do."""
 
 
 class _Announcement(NamedTuple):
@@ -110,8 +97,8 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
         systemd = Systemd.of(os.environ if parent is None else {}, os.getpid())
         is_new = options.format_directory and read_meta_properties(config.node_directory) is None
         if is_new:
-            _format(config, systemd)
-        identity, formation = _identity(config, may_be_empty=options.format_directory)
+            format_node(config, systemd)
+        identity, formation = identity_of(config, may_be_empty=options.format_directory)
     except ConfigError as error:
         return _refuse(error, EXIT_USAGE)
     except StartError as error:
@@ -139,16 +126,18 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
 def _run(
     config: NodeConfig, serve: Callable[..., Coroutine[Any, Any, int]], formation: Formation | None, *, is_new: bool
 ) -> int:
-    """Run the node, and start it again if the cluster's metadata was restored while it ran (S22)."""
+    """Run the node, and start it again if the cluster's metadata was restored or recovered while it ran (S22)."""
     while True:
         try:
             return asyncio.run(serve(formation, is_new=is_new))
-        except WrongVotersError as error:
+        except (WrongVotersError, OlderCopyError) as error:
             raise ConfigError(str(error)) from None
         except OtherHistoryError as error:
             event_log.logger().error("node starts again", reason=str(error), sets_journal_aside=error.gives_up_journal)
             formation, is_new = None, False
-            if error.gives_up_journal:
+            if error.generation is not None:
+                set_journal_aside(config.metadata_directory, f"before-recovery-{error.generation}")
+            elif error.gives_up_journal:
                 set_journal_aside(config.metadata_directory, f"{SET_ASIDE}-{time_label(THIS_MACHINE.clock.wall_ms())}")
 
 
@@ -171,100 +160,6 @@ def _refuse(error: Exception, exit_code: int) -> int:
     with contextlib.suppress(OSError):  # it may lead to a file on the disk that is full
         sys.stderr.write(f"kraft node: {error}\n")
     return exit_code
-
-
-# -- who this data directory belongs to -----------------------------------------------------------------------------
-
-
-def _format(config: NodeConfig, systemd: Systemd) -> None:
-    """Format an empty directory (`--format`).
-
-    The only voter of a cluster forms it. Several voters form it together, and one with an empty directory joins the
-    others again if a majority of them has data (`broker/formation/formation_rules.py`).
-    """
-    try:
-        if config.is_voter:
-            plan_users(config.node_directory, with_credentials(jaas_users(config.jaas, os.environ)))
-        if set(config.voters) == {config.node_id}:
-            _form_alone(config)
-        elif config.cluster_id is None:
-            raise ConfigError(
-                "cluster.id is not set: --format must know which cluster this node belongs to; `kraft status` on "
-                "another node prints it"
-            )
-        elif config.is_voter:
-            asyncio.run(_form_with_others(config, config.cluster_id, systemd))
-        else:
-            config.node_directory.mkdir(parents=True, exist_ok=True)
-            identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
-            write_meta_properties(config.node_directory, identity)
-        if read_formation(config.node_directory) is None:  # the node joins a cluster
-            drop_users(config.node_directory)
-    except OSError as error:
-        raise StartError(cannot_join_quorum(error, config)) from error
-
-
-async def _form_with_others(config: NodeConfig, cluster_id: str, systemd: Systemd) -> None:
-    """Wait for the other voters. Meanwhile the service counts as started, since an operator starts them one by one."""
-    loop = asyncio.get_running_loop()
-    waiting = loop.call_later(ALONE_S, systemd.started, "waits for the other voters")
-    watchdog = loop.create_task(systemd.keep_alive())
-    try:
-        await VoterFormation(config, cluster_id).run()
-    finally:
-        waiting.cancel()
-        watchdog.cancel()
-
-
-def _form_alone(config: NodeConfig) -> None:
-    """Form a cluster with one voter."""
-    _refuse_old_records(config)
-    format_directory(
-        config.node_directory,
-        cluster_id=config.cluster_id or new_cluster_id(),
-        node_id=config.node_id,
-        voter_directories={config.node_id: uuid.uuid4()},
-    )
-
-
-def _refuse_old_records(config: NodeConfig) -> None:
-    """Raise ConfigError if a new cluster would find records, which it would delete as those of unknown topics."""
-    if (former := cluster_of_records(config)) is not None:
-        raise ConfigError(
-            f"log.dirs belongs to cluster {former}, whose metadata is not in {config.metadata_directory}. Restore that "
-            "directory from where it was moved or from a backup, or name other log.dirs for a new cluster"
-        )
-
-
-def _identity(config: NodeConfig, *, may_be_empty: bool) -> tuple[MetaProperties, Formation | None]:
-    directory = config.node_directory
-    identity = read_meta_properties(directory)
-    if identity is None:
-        is_local = all(is_loopback(host) for host, _ in config.voters.values())
-        raise ConfigError(
-            f"{directory} is not formatted: {'start a new cluster with `kraft up`, or ' if is_local else ''}add "
-            "--format to make this directory that of a node which joins a cluster (or, as its only voter, begins one)"
-        )
-    check_meta_properties(directory, identity, node_id=config.node_id, cluster_id=config.cluster_id)
-    formation = read_formation(directory)
-    if formation is not None and not _has_journal(config):
-        _refuse_old_records(config)
-    if set(config.voters) == {config.node_id} and formation is None and not _has_journal(config):
-        raise ConfigError(
-            f"{config.metadata_directory} is empty, and this node was the only voter: the cluster's metadata is lost. "
-            "Restore the directory from where it was moved or from a backup; `kraft purge` deletes the cluster"
-        )
-    if config.is_voter and formation is None and not may_be_empty and not _has_journal(config):
-        raise ConfigError(
-            f"{config.metadata_directory} is empty, but this voter was formatted before: its votes and its journal"
-            " are lost. With a majority of the other voters up, add --format: it catches up before it votes again"
-        )
-    return identity, formation
-
-
-def _has_journal(config: NodeConfig) -> bool:
-    directory = config.metadata_directory
-    return directory.is_dir() and any(directory.iterdir())
 
 
 # -- from start to stop ---------------------------------------------------------------------------------------------
@@ -316,6 +211,7 @@ class _Process:
             overrides=config.max_connections_per_ip_overrides,
         )
         self._listeners: list[HttpListener | KafkaListener] = []
+        self._identity = identity
         self._forms_cluster = formation is not None
         self._parent = parent
         self._systemd = systemd
@@ -338,6 +234,8 @@ class _Process:
             self._parent.take_orders(self._node)
         if self._forms_cluster:
             forget_formation(config.node_directory)
+        with contextlib.suppress(OSError):  # only Kafka's tools read it
+            name_metadata_directory(config, self._identity, self._node.quorum.status().directory_id)
         self._kafka = KafkaContext(self._node, _kafka_settings(config), connections=self._connections)
         kafka = await self._open_kafka_listeners()
         await self._open_http_listeners()
@@ -418,7 +316,7 @@ class _Process:
         await asyncio.wait({stop, failed}, return_when=asyncio.FIRST_COMPLETED)
         for task in (ready, stop, failed, log_rotation, users, first_user, renewal, watchdog):
             task.cancel()
-        if isinstance(error := self._node.failure, OtherHistoryError):
+        if isinstance(error := self._node.failure, OtherHistoryError | OlderCopyError):
             await asyncio.gather(*(listener.drain(ALONE_S) for listener in self._listeners))
             if self._stop_requested.is_set():
                 return EXIT_OK

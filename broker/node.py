@@ -45,7 +45,7 @@ from broker.health.readiness import readiness_reasons
 from broker.leadership_handover import LeadershipHandover
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
-from broker.quorum_membership import update_peers
+from broker.quorum_membership import hand_quorum_over, update_peers
 from broker.reconciler import Reconciler
 from broker.recovery import Recovery
 from broker.remote.context import RemoteContext
@@ -63,8 +63,8 @@ from metadata.access.access_state import AccessControl
 from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.deciding.controller import Controller
 from metadata.deciding.elections import next_leader
-from metadata.deciding.recovery_plan import RecoveryReport
 from metadata.image import Broker, CommandId, Endpoint, Image, Topic
+from metadata.keeping import keeping_settings
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -136,7 +136,7 @@ class Node:
         self._cleaning = self._log_cleaning()
         self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
         self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
-        self._recovery = self._new_recovery()
+        self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
@@ -179,13 +179,13 @@ class Node:
     async def start_quorum(self) -> None:
         """Join the quorum. Call this first, since an election takes a while."""
         self.quorum.on_failure(self.fail)
-        self.quorum.on_request(self._recovery.answer_peer)
+        self.quorum.on_request(self.recovery.answer_peer)
         self._cluster_image.on_advance = self._directories.proofs.on_image
         self.dynamic_config.observe(self._directories.on_config_change)
         self._cluster_image.observe(self.dynamic_config.on_image_change)
         self._cluster_image.observe(self.authorizer.on_image_change)
         self._cluster_image.observe(self.quota_usage.on_image_change)
-        self._cluster_image.observe(partial(update_peers, self.quorum, self.config))
+        self._cluster_image.observe(partial(update_peers, self.quorum))
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
         self._cluster_image.observe(self._coordinators.on_image_change)
@@ -247,6 +247,7 @@ class Node:
         if self._heartbeats is not None and self.broker_epoch is not None:
             await self.handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
         self._coordinators.resign()
+        await hand_quorum_over(self.quorum)
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self.condition.on_answer(answer)
@@ -334,7 +335,6 @@ class Node:
     def _new_condition(self) -> Condition:
         return Condition(
             self.broker_id,
-            voters=self.config.voters,
             image=lambda: self.image,
             quorum=self.quorum,
             session=self._session,
@@ -342,6 +342,7 @@ class Node:
             hanging_transactions=lambda: self.hanging_watch.summary,
             queues=lambda: self.shares.troubles,
             full_disks=self._directories.space.full_disks,
+            disk_percent=self._directories.fullest_percent,
             set_aside=lambda: self._directories.set_aside,
             store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later
             refusal=lambda: None if self._registration is None else self._registration.refusal,
@@ -356,6 +357,9 @@ class Node:
             directories=self._directories,
             registration=lambda: self._registration,
             replica=self.replica,
+            stop_leading=self._stop_leading,
+            new_id=self.machine.new_id,
+            on_recovered=self.fail,
         )
 
     def _new_remote_storage(self) -> RemoteStorage:
@@ -372,6 +376,11 @@ class Node:
                 reconciler=self._reconciler,
             )
         )
+
+    def _stop_leading(self) -> None:
+        self._reconciler.unregistered()
+        if self._heartbeats is not None:
+            self._heartbeats.register_again()
 
     def _new_replica_context(self) -> ReplicaContext:
         """What the replicas share."""
@@ -485,10 +494,6 @@ class Node:
             ) from None
         return answer
 
-    async def recover(self, *, dry_run: bool, timeout_s: float) -> RecoveryReport:
-        """See `Recovery.recover`."""
-        return await self._recovery.recover(dry_run=dry_run, timeout_s=timeout_s)
-
     @property
     def topic_defaults(self) -> Mapping[str, str]:
         """The values for topics without a setting of their own, by topic key: dynamic ones, else this node's; only
@@ -532,7 +537,6 @@ class Node:
             return [standstill]
         return readiness_reasons(
             self.quorum,
-            voter_id=self.broker_id if self.config.is_voter else None,
             has_listeners=self.listeners_open,
             is_draining=self.is_draining,
             is_registered=self.broker_epoch is not None,
@@ -548,6 +552,7 @@ class Node:
             disk_reasons=self._directories.reasons(),
             view=self.condition.view(),
             broker_defaults=self.topic_defaults,
+            wanted_voters=keeping_settings(self.image, self.config.stated).wanted_voters,
         )
 
     def _make_replica(self, log: PartitionLog) -> Replica:

@@ -1,4 +1,4 @@
-"""What nodes ask each other over the peer link after directories were put back from a backup (S22).
+"""What nodes ask each other over the peer link for a recovery (S22, V9).
 
 Unlike calls between brokers these need no registration. Their first byte distinguishes them from requests to the
 controller. A node of an older release does not know that byte, and refuses them.
@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft.errors import OutcomeUnknown
+from kraft.generations import Standing
 from kraft.quorum import MetadataQuorum
 from metadata import bounds
 from metadata.answers import OutcomeUnknownAnswer, Refused
@@ -20,14 +21,26 @@ from wire.errors import ErrorCode, RefusedError
 FORMAT: Final = b"\x02"
 
 
-class ListLogs(Struct, frozen=True, tag=True):
-    """Ask a node for `NodeLogs`."""
+class ListLogs(Struct, frozen=True, kw_only=True, tag=True):
+    """Ask a node for `NodeLogs`. With `stops_leading` it takes no more records until it has registered again."""
+
+    stops_leading: bool = False
+
+
+class ListStanding(Struct, frozen=True, tag=True):
+    """Ask a node for its `Standing` in the quorum."""
 
 
 class RunRecovery(Struct, frozen=True, kw_only=True, tag=True):
     """Ask the controller to recover; answered with a `RecoveryReport`."""
 
     dry_run: bool
+    lost: tuple[bounds.BrokerIdField, ...] | None = None
+    """The nodes that the operator has named as lost."""
+
+
+class BeginGeneration(RunRecovery, frozen=True, kw_only=True, tag=True):
+    """Ask the best survivor of a lost majority to recover. `lost` may be None in a dry run only."""
 
 
 class IdentifyBatch(Struct, frozen=True, kw_only=True, tag=True):
@@ -54,10 +67,10 @@ class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
     batch: BatchIdentity | None
 
 
-Question = ListLogs | RunRecovery | IdentifyBatch
-Reply = NodeLogs | RecoveryReport | LeaderBatch | Refused | OutcomeUnknownAnswer
+Question = ListLogs | ListStanding | RunRecovery | BeginGeneration | IdentifyBatch
+Reply = NodeLogs | Standing | RecoveryReport | LeaderBatch | Refused | OutcomeUnknownAnswer
 
-_Reply = TypeVar("_Reply", NodeLogs, RecoveryReport, LeaderBatch)
+_Reply = TypeVar("_Reply", NodeLogs, Standing, RecoveryReport, LeaderBatch)
 _encoder: Final = msgspec.msgpack.Encoder(uuid_format="bytes")
 
 

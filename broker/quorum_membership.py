@@ -1,24 +1,30 @@
-"""Creates this node's member of the metadata quorum: a voter if the voter list names it, else an observer."""
+"""This node's member of the metadata quorum: its creation, the addresses that it dials, and its handover at a stop."""
 
+import asyncio
+import contextlib
 from collections.abc import Mapping
+from typing import Final
 from uuid import UUID
 
 from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties
 from broker.configuration.node_config import NodeConfig
-from kraft.observer import Observer
+from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum, RaftQuorum
 from kraft.quorum_config import PeerTls, QuorumConfig
 from metadata.delta import Delta
 from metadata.image import Image
+
+SUCCESSOR_S: Final = 0.3
+"""How long a leader that stops stays for the election of its successor, which may need its vote."""
+POLL_S: Final = 0.005
 
 
 def quorum_for(
     config: NodeConfig, identity: MetaProperties, formation: Formation | None, image: ClusterImage
 ) -> MetadataQuorum:
     """The quorum member for `config`, not started."""
-    quorum_config = quorum_config_of(config, identity, formation)
-    return RaftQuorum(quorum_config, image) if config.is_voter else Observer(quorum_config, image)
+    return RaftQuorum(quorum_config_of(config, identity, formation), image)
 
 
 def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Formation | None) -> QuorumConfig:
@@ -37,6 +43,8 @@ def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Fo
         directory=str(config.metadata_directory),
         initial_directories=_initial_directories(config, formation),
         tls=None if tls is None else PeerTls(str(tls.certificate), str(tls.key), str(tls.authorities)),
+        advertised=config.advertised_peer,
+        may_vote="controller" in config.roles,
         election_timeout_min_s=election_s,
         election_timeout_max_s=2 * election_s,
         heartbeat_interval_s=election_s / 4,
@@ -44,19 +52,26 @@ def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Fo
     )
 
 
-def update_peers(quorum: MetadataQuorum, config: NodeConfig, image: Image, delta: Delta) -> None:
-    """Give the quorum the endpoints of brokers that are not voters."""
+def update_peers(quorum: MetadataQuorum, image: Image, delta: Delta) -> None:
+    """Give the quorum the endpoints of the brokers."""
     for broker_id in delta.changed_brokers:
-        if broker_id in config.voters or broker_id == config.node_id:
-            continue
         if (broker := image.brokers.get(broker_id)) is None:
             quorum.forget_peer(broker_id)
         else:
             quorum.set_peer_endpoint(broker_id, broker.peer.host, broker.peer.port)
 
 
+async def hand_quorum_over(quorum: MetadataQuorum) -> None:
+    """If this node leads the quorum, have another voter elected, so that the others need not wait for a timeout."""
+    with contextlib.suppress(OutcomeUnknown, TimeoutError):
+        if await quorum.resign():
+            async with asyncio.timeout(SUCCESSOR_S):
+                while quorum.leader_id is None and quorum.connected_ids:  # noqa: ASYNC110 - a few rounds at a stop
+                    await asyncio.sleep(POLL_S)
+
+
 def _initial_directories(config: NodeConfig, formation: Formation | None) -> Mapping[int, UUID] | None:
     """The directory ids of the first voters, if this directory is part of the cluster's formation."""
-    if formation is None or set(formation.voter_directories) != set(config.voters):
+    if formation is None or not config.is_voter or set(formation.voter_directories) != set(config.voters):
         return None
     return formation.voter_directories

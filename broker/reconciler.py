@@ -5,7 +5,7 @@ requested partition is done at once. Invariants:
 - S10: a broker leads only under the epoch of this process's registration, never under an earlier one.
 - S17: folders belong to topic ids. A folder whose id a caught-up image does not have is deleted, and so is a replica
   that the image assigns to other brokers only.
-- S21: such a folder is set aside instead if the metadata may be older than the folder, as after a restore.
+- S21, V11: such a folder is set aside instead if the metadata may be older than it, as after a restore or recovery.
 - S22: a log is compared with the leader's before it follows, if either may be of another history.
 - S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
 - R2: a new leader's log continues the records in the store, or is set aside.

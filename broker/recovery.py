@@ -1,12 +1,12 @@
 """`kraft quorum recover`, and this node's answers to the questions of `peer_questions.py` (S22).
 
-Any node takes the command, registered or not, and passes it to the controller. The controller asks all connected nodes
-for their logs, and commits the plan of `metadata/deciding/recovery_plan.py`. An interrupted recovery can be repeated,
-since the controller accepts no other change until the recovery's last command is committed.
+Any node takes the command, registered or not, and passes it to the controller, or to `lost_majority.py` if there is
+none. The controller asks all connected nodes for their logs, and commits the plan of `recovery_plan.py`. An interrupted
+recovery can be repeated, since the controller accepts no other change until the recovery's last command is committed.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 from uuid import UUID
 
@@ -17,7 +17,18 @@ from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.peer_questions import IdentifyBatch, LeaderBatch, ListLogs, Question, Reply, RunRecovery, ask
+from broker.lost_majority import LostMajority
+from broker.peer_questions import (
+    BeginGeneration,
+    IdentifyBatch,
+    LeaderBatch,
+    ListLogs,
+    ListStanding,
+    Question,
+    Reply,
+    RunRecovery,
+    ask,
+)
 from broker.replication.log_comparison import batch_at
 from broker.replication.replica import Replica
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
@@ -45,8 +56,15 @@ class Recovery:
         directories: LogDirectories,
         registration: Callable[[], Registration | None],
         replica: Callable[[UUID, int], Replica],
+        stop_leading: Callable[[], None],
+        new_id: Callable[[], UUID],
+        on_recovered: Callable[[BaseException], None],
     ) -> None:
-        """`registration` is None until the log directories are open."""
+        """`registration` is None until the log directories are open. `on_recovered` starts the node again."""
+        self._stop_leading = stop_leading
+        self._lost_majority = LostMajority(
+            quorum, node_id=broker_id, list_logs=self._logs_of, new_id=new_id, on_recovered=on_recovered
+        )
         self._quorum = quorum
         self._controller = controller
         self._broker_id = broker_id
@@ -55,25 +73,33 @@ class Recovery:
         self._registration = registration
         self._replica = replica
 
-    async def recover(self, *, dry_run: bool, timeout_s: float) -> RecoveryReport:
-        """Let the cluster go on with its older metadata.
+    async def recover(self, *, lost: Sequence[int] | None, dry_run: bool, timeout_s: float) -> RecoveryReport:
+        """Let the cluster go on with its older metadata, or without the nodes `lost`, which only a dry run may omit.
 
-        Raises RefusedError: ELECTION_NOT_NEEDED if the cluster is not held, BROKER_NOT_AVAILABLE without a controller.
-        Raises OutcomeUnknownError.
+        Raises RefusedError: ELECTION_NOT_NEEDED if the cluster needs no recovery or `lost` is wrong, else
+        BROKER_NOT_AVAILABLE. Raises OutcomeUnknownError.
         """
-        leader_id = self._quorum.leader_id
-        leader_id = self._quorum.foreign_leader_id if leader_id is None else leader_id
-        with audited(None if dry_run else {"change": "recover from older metadata"}):
-            if leader_id is None:
-                raise _no_controller("the metadata quorum has no leader: start a majority of its voters")
+        named = None if lost is None and dry_run else tuple(lost or ())
+        with audited(None if dry_run else {"change": "recover the quorum", "lost": named}):
+            question = RunRecovery(dry_run=dry_run, lost=named)
+            if (node_id := self._followed_leader_id()) is None:
+                node_id = await self._lost_majority.best_survivor()
+                question = BeginGeneration(dry_run=dry_run, lost=named)
             try:
-                question = RunRecovery(dry_run=dry_run)
-                return await ask(self._quorum, leader_id, question, RecoveryReport, timeout_s=timeout_s)
+                return await ask(self._quorum, node_id, question, RecoveryReport, timeout_s=timeout_s)
             except PeerUnavailable as error:
                 raise _no_controller(str(error)) from None
             except OutcomeUnknown as error:
-                message = f"the recovery may not be complete: {error}; repeat it if `kraft status` still asks for it"
+                message = f"the recovery may not be complete: {error}; repeat the command"
                 raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, message) from None
+
+    def _followed_leader_id(self) -> int | None:
+        """The leader, unless it has just lost its majority and does not know yet."""
+        quorum = self._quorum
+        if quorum.leader_id is None:
+            return quorum.foreign_leader_id
+        voters, running = quorum.status().voter_ids, {self._broker_id, *quorum.connected_ids}
+        return quorum.leader_id if 2 * len(running.intersection(voters)) > len(voters) else None
 
     async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
         """Answer a question of another node, or pass its request to the controller."""
@@ -90,15 +116,21 @@ class Recovery:
     async def _reply_to(self, question: Question) -> Reply:
         match question:
             case ListLogs():
-                return self._own_logs()
+                return self._own_logs(stops_leading=question.stops_leading)
+            case ListStanding():
+                return await self._quorum.standing()
             case IdentifyBatch():
                 return self._leader_batch(question)
+            case BeginGeneration():
+                return await self._lost_majority.begin_generation(question)
             case RunRecovery():
-                return await self._run(dry_run=question.dry_run)
+                return self._earlier_recovery(question.lost) or await self._run(question)
 
-    def _own_logs(self) -> NodeLogs:
+    def _own_logs(self, *, stops_leading: bool) -> NodeLogs:
         if (registration := self._registration()) is None:
             raise _no_controller(f"node {self._broker_id} still opens its log directories: try again soon")
+        if stops_leading:
+            self._stop_leading()
         logs = tuple(
             LogEnd(
                 topic_id=log.topic_id,
@@ -120,19 +152,40 @@ class Recovery:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
         return LeaderBatch(log_start_offset=replica.log.log_start_offset, batch=batch_at(replica.log, question.offset))
 
-    async def _run(self, *, dry_run: bool) -> RecoveryReport:
+    def _earlier_recovery(self, lost: Sequence[int] | None) -> RecoveryReport | None:
+        """The report for a command that is repeated after it has recovered the quorum without these nodes."""
+        brokers = self._image().brokers
+        silent = tuple(sorted(one.broker_id for one in brokers.values() if one.mark == "lost"))
+        if not lost or set(lost) != set(silent):
+            return None
+        return RecoveryReport(
+            node_ids=tuple(sorted(brokers.keys() - silent)),
+            silent_node_ids=silent,
+            partitions_count=0,
+            partitions_without_log_count=0,
+            unknown_topics_count=0,
+            unknown_topics=(),
+            generation=self._quorum.status().generation,
+            was_done=True,
+        )
+
+    async def _run(self, question: RunRecovery) -> RecoveryReport:
         self._controller.check_held()
         node_ids = sorted({self._broker_id, *self._quorum.connected_ids})
+        if living := set(node_ids).intersection(question.lost or ()):
+            reason = f"nothing was recovered: node {min(living)} is not lost, it answers; leave --lost out"
+            raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, reason)
         nodes = await asyncio.gather(*map(self._logs_of, node_ids))
         plan = plan_recovery(self._image(), nodes)
-        if not dry_run:
+        if not question.dry_run:
             await self._controller.recover(plan)
             logger().warning("cluster recovered from older metadata", nodes=node_ids)
         return plan.report
 
-    async def _logs_of(self, node_id: int) -> NodeLogs:
+    async def _logs_of(self, node_id: int, stops_leading: bool = False) -> NodeLogs:  # noqa: FBT001, FBT002 - a callback
         try:
-            return await ask(self._quorum, node_id, ListLogs(), NodeLogs, timeout_s=LIST_TIMEOUT_S)
+            question = ListLogs(stops_leading=stops_leading)
+            return await ask(self._quorum, node_id, question, NodeLogs, timeout_s=LIST_TIMEOUT_S)
         except (PeerUnavailable, OutcomeUnknown) as error:
             raise _no_controller(f"node {node_id} does not list its logs ({error}): try again, or stop it") from None
 

@@ -19,11 +19,13 @@ from cli.client.cluster_partitions import (
     parse_broker_ids,
 )
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.voters import QUORUM, can_change_voters, mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, print_document, print_rows
+from metadata.reassignment_plan import Move
 
 COMMANDS: Final = {
     "list": ("cli.broker:list_all", "List brokers with their state, replicas and lag."),
@@ -34,8 +36,10 @@ POLL_S: Final = 0.2
 
 
 def state_of(broker: Mapping[str, Any]) -> str:
-    """`in service`, `down` (fenced: no heartbeats, or starting) or `stopping`."""
-    return "down" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "in service"
+    """`in service`, `down` (fenced: no heartbeats, or starting), `stopping` or `drained`."""
+    if broker["is_fenced"] or broker["is_draining"]:
+        return "down" if broker["is_fenced"] else "stopping"
+    return "drained" if broker.get("is_drained") else "in service"
 
 
 def _lag_text(row: Mapping[str, Any]) -> str | None:
@@ -86,7 +90,9 @@ def drain(
 ) -> None:
     """Move all replicas of a broker to others, so that you can stop and remove it. Clients can go on using them.
 
-    Like kraft partition move --all --from ID, repeated for partitions that were created meanwhile.
+    Like kraft partition move --all --from ID, repeated for partitions that were created meanwhile. The cluster gives a
+    drained broker no replica by itself, and replaces it as a voter if it keeps its voters. To use the broker again,
+    move a partition to it.
     """
     invocation = current()
     to = () if to_text is None else parse_broker_ids(to_text, "--to")
@@ -100,6 +106,12 @@ def drain(
         throttle=throttle,
         waits=waits,
     )
+    quorum = client.get(QUORUM)
+    if voting := sorted(set(broker_ids).intersection(voter_ids(quorum))):
+        if quorum.get("wanted_voters") and waits:
+            release_votes(client, voting)
+        elif not quorum.get("wanted_voters"):
+            invocation.notice(f"kraft: node {voting[0]} still votes in the metadata quorum: see kraft quorum remove")
     if invocation.format == "json":
         print_rows(invocation, (), done)
     elif not done and not invocation.is_machine_readable:
@@ -119,8 +131,14 @@ def drain_brokers(
     """Move all replicas off these brokers, also of partitions created meanwhile; returns the moves."""
     check_brokers(list_brokers(client), broker_ids, must_serve=False)
     done: list[Row] = []
-    while rows := [row for row in list_partitions(client) if {*broker_ids} & {*row["replica_ids"]}]:
-        moves = plan(client, rows, to=to, leaving=broker_ids, replication_factor=replication_factor)
+
+    def planned_moves() -> list[Move] | None:
+        rows = [row for row in list_partitions(client) if {*broker_ids} & {*row["replica_ids"]}]
+        return plan(client, rows, to=to, leaving=broker_ids, replication_factor=replication_factor) if rows else None
+
+    planned_moves()  # a drain that can't be planned changes nothing
+    mark_drained(client, broker_ids)
+    while (moves := planned_moves()) is not None:
         if moves:
             done += run_moves(invocation, client, moves, throttle=throttle, waits=waits)
         elif waits:
@@ -133,7 +151,7 @@ def drain_brokers(
 @command()
 @click.argument("broker_id", metavar="ID", type=int)
 def remove(broker_id: int) -> None:
-    """Unregister a broker that has no replicas and is stopped.
+    """Unregister a broker that has no replicas and is stopped. If it is a voter, it loses its vote too.
 
     Its id can be reused. If you start its node again, it joins as a new broker and deletes the partitions on its disks.
     """
@@ -157,6 +175,8 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
         if time.monotonic() > deadline:
             raise Failure(f"broker {broker_id} is in service: stop its node first", ExitCode.CONFLICT)
         time.sleep(POLL_S)
+    if can_change_voters(client):
+        release_votes(client, [broker_id])
     try:
         client.request("DELETE", f"{CLUSTER}/brokers/{broker_id}", repeatable=True)
     except RequestFailure as failure:

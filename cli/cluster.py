@@ -15,6 +15,10 @@ COMMANDS: Final = {
     "version": ("cli.cluster:version", "Show the metadata version, and which nodes run an older release."),
     "upgrade": ("cli.cluster:upgrade", "Complete an upgrade when all nodes run the new release."),
 }
+KEEPING_ADVICE: Final = """\
+The cluster changes neither voters nor replicas by itself until you ask:
+  kraft quorum keep 3             # three voters; one that is lost is replaced
+  kraft partition keep repair     # the replicas of a lost broker are restored"""
 PATH: Final = f"{CLUSTER}/metadata-version"
 
 
@@ -51,6 +55,7 @@ def upgrade() -> None:
         )
         client.send("PUT", PATH, {"version": found["latest_version"]}, repeatable=True)
         found = _read(client)
+        invocation.notice(KEEPING_ADVICE)
     print_document(invocation, found, [state_text(found)])
 
 

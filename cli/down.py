@@ -27,7 +27,7 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     Nodes get SIGTERM and finish their work. kraft kills a node that still runs after --timeout (30 s); acknowledged
     records are not lost.
 
-    --node 4 --remove removes a node that was added: kraft moves its partitions to the other nodes while clients go on
+    --node 4 --remove removes a node: kraft moves its partitions and its vote to the other nodes while clients go on
     using them, stops and unregisters the node, and deletes its folder.
     """
     invocation = current()

@@ -14,6 +14,7 @@ from cli.terminal.rendering import count, print_document
 from cli.terminal.setting_units import parse_setting
 
 FOLDER: Final = "kraft-hosts"
+ANSWER_S: Final = 5.0
 PLACES: Final = ("log.dirs", "metadata.log.dir")
 """Settings of a single node that are the same on all hosts."""
 
@@ -28,31 +29,35 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
     multiple=True,
     help="A setting for every node of a new cluster, such as log.dirs=/disk1/kraft,/disk2/kraft.",
 )
-def init(*, hosts: str | None, output: str, settings: tuple[str, ...]) -> None:
+@click.option(
+    "--voters", type=click.Choice(["1", "3", "5"]), help="How many voters the cluster keeps, as kraft quorum keep."
+)
+def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[str, ...]) -> None:
     """Write the files of a secure cluster on several machines: one folder a host, to copy there.
 
     \b
       kraft init --nodes kafka1,kafka2,kafka3
       kraft init --nodes kafka1=10.0.0.1,kafka2=10.0.0.2    # names, and addresses for the certificates
       kraft init --nodes kafka4                             # later: one more host
+      kraft init --nodes kafka2,kafka3 --voters 3           # later: from one host to three
       kraft init                                            # later: renew the certificates
 
     Each folder has the node's settings, its certificate, a systemd unit, and the script that installs them. The first
-    1, 3 or 5 nodes vote in the metadata quorum, and that does not change later. Clients log in, as with kraft up
-    --secure; client.properties has the login of admin.
+    1, 3 or 5 nodes vote in the metadata quorum. Clients log in, as with kraft up --secure; client.properties has the
+    login of admin.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     from cli.machines import host_folders  # noqa: PLC0415 - slow to import
     from cli.machines.host import parse_hosts  # noqa: PLC0415 - as above
 
     chosen = [] if hosts is None else parse_hosts(hosts)
-    directory = Path(output)
+    directory, wanted = Path(output), int(voters) if voters else None
     cluster = host_folders.read_hosts(directory)
     if cluster is None:
         if not chosen:
             raise click.UsageError("name the machines of the new cluster: --nodes kafka1,kafka2,kafka3")
         _check_settings(invocation, settings)
-        cluster = host_folders.create(directory, chosen, settings)
+        cluster = host_folders.create(directory, chosen, settings, wanted)
         _report(invocation, cluster, added=cluster.nodes, renewed=())
         return
     if settings:
@@ -61,6 +66,10 @@ def init(*, hosts: str | None, output: str, settings: tuple[str, ...]) -> None:
             "to /etc/kraft/server.properties",
             ExitCode.CONFLICT,
         )
+    known = {node.host for node in cluster.nodes}
+    new = [host for host in chosen if host.name not in known]
+    timeout_s = invocation.timeout_s or ANSWER_S
+    voters_now = host_folders.ask_voters(cluster, wanted, timeout_s=timeout_s) if new or wanted else None
     host_folders.forget_first_start(cluster)
     if host_folders.replace_lost_password(cluster):
         first = cluster.nodes[0]
@@ -69,10 +78,11 @@ def init(*, hosts: str | None, output: str, settings: tuple[str, ...]) -> None:
             f"{display_path(first.directory)} to {first.host}, run install there, and restarted kraft"
         )
     host_folders.update_service_files(cluster)
-    known = {node.host for node in cluster.nodes}
     renewed = host_folders.renew(cluster, chosen)
-    if new := [host for host in chosen if host.name not in known]:
+    if new:
         cluster = host_folders.add(cluster, new)
+    if voters_now is not None:
+        cluster = host_folders.with_all_contacts(cluster, voters_now)
     _report(invocation, cluster, added=[node for node in cluster.nodes if node.host not in known], renewed=renewed)
 
 

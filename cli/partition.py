@@ -23,6 +23,7 @@ from cli.terminal.rendering import Column, print_rows, size
 COMMANDS: Final = {
     "list": ("cli.partition:list_all", "List partitions with leaders, replicas and state."),
     "move": ("cli.partitions.partition_move:move", "Move partitions to other brokers."),
+    "keep": ("cli.partitions.partition_keep:keep", "Choose which replicas the cluster moves by itself."),
     "transfer-leader": ("cli.partitions.partition_leaders:transfer_leader", "Make another in-sync replica the leader."),
 }
 COLUMNS: Final = (

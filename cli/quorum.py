@@ -1,77 +1,170 @@
-"""`kraft quorum`: the leader, voters and log of the metadata quorum, and its recovery."""
+"""`kraft quorum`: the leader, voters and log of the metadata quorum, changes of its voters, and its recovery."""
 
 import contextlib
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import click
 
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.cluster_partitions import parse_broker_ids
+from cli.client.http_client import HttpClient
+from cli.client.voters import PATIENCE_S, POLL_S, QUORUM, keep_voters, voter_ids, wait_for_voters
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, nodes_text, print_document, size, table_lines
+from cli.terminal.rendering import Column, count, fitting_columns, nodes_text, print_document, size, table_lines
 
 COMMANDS: Final = {
-    "status": ("cli.quorum:status", "Show the leader, term and log position of each voter."),
-    "recover": ("cli.quorum:recover", "Go on with metadata that is older than the log directories."),
+    "status": ("cli.quorum:status", "Show the leader, term and log position of each node."),
+    "keep": ("cli.quorum:keep", "Let the cluster keep 1, 3 or 5 voters by itself."),
+    "add": ("cli.quorum:add", "Make a node a voter."),
+    "remove": ("cli.quorum:remove", "Take a node's vote away."),
+    "recover": ("cli.quorum:recover", "Go on after the loss of a majority, or with older metadata."),
 }
 RECOVERY_TIMEOUT_S: Final = 130.0
 COLUMNS: Final = (
     Column("VOTER", "node_id"),
-    Column("ROLE", lambda voter: "leader" if voter.get("is_leader") else "follower"),
-    Column("ENDPOINT", lambda voter: f"{voter['host']}:{voter['port']}"),
+    Column("ROLE", lambda voter: voter["role"]),
+    Column("ENDPOINT", lambda voter: f"{voter['host']}:{voter['port']}" if "host" in voter else None),
     Column("LOG-END-INDEX", "match_index"),
     Column("LAG", "lag"),
     Column("HEARD", lambda voter: None if (ms := voter.get("last_heard_ms")) is None else f"{ms} ms ago"),
+    Column("DIRECTORY", lambda voter: voter.get("directory_id"), spare=1),
 )
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def quorum() -> None:
-    """Show the metadata quorum, or recover it."""
+    """Show the metadata quorum, change its voters, or recover it."""
 
 
 @command(only_prints=True)
 def status() -> None:
-    """Show the leader of the metadata quorum and the log position of each voter.
+    """Show the leader of the metadata quorum and the log position of each node.
 
     Only the leader knows the positions of the others; "-" means that it did not answer.
     """
     invocation = current()
-    document: dict[str, Any] = HttpClient.of(invocation).get(f"{CLUSTER}/quorum")
+    document: dict[str, Any] = HttpClient.of(invocation).get(QUORUM)
     document = {key: value for key, value in document.items() if key not in ("kind", "metadata")}
     print_document(invocation, document, _lines(document))
 
 
 @command()
-@click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
-def recover(*, dry_run: bool) -> None:
-    """Go on with metadata that is older than the log directories, as after it was put back from a backup.
+@click.argument("node_id", metavar="NODE", type=click.IntRange(0))
+def add(node_id: int) -> None:
+    """Make a running node a voter. The cluster stops keeping the number of its voters by itself.
 
-    Start all nodes first. The longest log of each partition becomes its leader. Topics, settings, users and rights are
-    those of the older metadata; the folders of later topics are set aside, and no record is deleted. Asks first.
+    The node needs process.roles=broker,controller. Exit code 3 means that there is no such node, 4 that the change is
+    not possible now.
+    """
+    _change_voter("PUT", node_id)
 
-    Exit code 4 means that the cluster does not wait for this.
+
+@command()
+@click.argument("node_id", metavar="NODE", type=click.IntRange(0))
+def remove(node_id: int) -> None:
+    """Take a node's vote away; it stays a broker. The cluster stops keeping the number of its voters by itself.
+
+    Exit code 3 means that there is no such node, 4 that it is the last voter or that the others have no majority.
+    """
+    _change_voter("DELETE", node_id)
+
+
+def _change_voter(method: str, node_id: int) -> None:
+    invocation = current()
+    client = HttpClient.of(invocation)
+    was_kept = client.get(QUORUM).get("wanted_voters")
+    ids = client.request(method, f"{QUORUM}/voters/{node_id}", repeatable=True).document()["voter_ids"]
+    print_document(invocation, {"voter_ids": ids, "wanted_voters": 0}, [_voters_text(ids)])
+    if len(ids) % 2 == 0:
+        invocation.notice(f"{len(ids)} voters outlast no more failures than {len(ids) - 1}: add or remove another one.")
+    if was_kept:
+        invocation.notice(f"The cluster no longer keeps its voters by itself; to let it: kraft quorum keep {was_kept}")
+
+
+@command()
+@click.argument("wanted", type=click.Choice(["1", "3", "5", "off"]), required=False)
+def keep(wanted: str | None) -> None:
+    """Let the cluster keep this many voters, and wait until it has them; without an argument, show the number.
+
+    The cluster chooses nodes on different racks and machines, as far as it has enough for an odd number. It replaces a
+    voter that is drained, or down for broker.lost.after.ms.
     """
     invocation = current()
-    client, path = HttpClient.of(invocation), f"{CLUSTER}/quorum:recover"
-    document: dict[str, Any] = client.send("POST", path, {"dry_run": True}, repeatable=True)
+    client = HttpClient.of(invocation)
+    if wanted is not None:
+        keep_voters(client, 0 if wanted == "off" else int(wanted))
+    found = client.get(QUORUM)
+    number, ids = found.get("wanted_voters", 0), voter_ids(found)
+    if wanted is not None and number:
+        ids = wait_for_voters(client, number, timeout_s=invocation.timeout_s or PATIENCE_S)
+    kept = f"The cluster keeps {count(number, 'voter')}" if number else "The voters change only on request"
+    lacking = ", once it has enough nodes that may vote" if len(ids) < number else ""
+    print_document(invocation, {"voter_ids": ids, "wanted_voters": number}, [f"{kept}{lacking}. {_voters_text(ids)}"])
+
+
+def _voters_text(ids: Sequence[int]) -> str:
+    return f"Node {ids[0]} is the only voter." if len(ids) == 1 else f"The voters are {nodes_text(ids, verb=False)}."
+
+
+@command()
+@click.option("--lost", "lost_text", metavar="IDS", help="The nodes that are lost for good, such as 2,3.")
+@click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
+def recover(*, lost_text: str | None, dry_run: bool) -> None:
+    """Go on after the loss of a majority of the voters, or with metadata that was put back from a backup.
+
+    Start all nodes that are left first, and name all others with --lost. The longest log of each partition becomes its
+    leader. Topics, settings, users and rights are those of the newest metadata that is left; the folders of later
+    topics are set aside, and no record is deleted. Asks first.
+
+    Exit code 4 means that the cluster needs no recovery, or that --lost is not exactly the nodes that do not answer.
+    """
+    invocation = current()
+    lost = None if lost_text is None else list(parse_broker_ids(lost_text, "--lost"))
+    wanted = {"lost_node_ids": lost if dry_run else lost or []}
+    client, path = HttpClient.of(invocation), f"{QUORUM}:recover"
+    document: dict[str, Any] = client.send("POST", path, {**wanted, "dry_run": True}, repeatable=True)
     lines = list(_recovery_lines(document))
-    if not dry_run:
+    if document["was_done"]:
+        lines = [f"The quorum was recovered without these nodes already; its generation is {document['generation']}."]
+    elif not dry_run:
         for line in lines:
             invocation.notice(line)
-        invocation.confirm("Go on with the older metadata?")
+        invocation.confirm("Go on with the older metadata?" if document["generation"] is None else "Recover?")
         patient = HttpClient([client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S))
         with contextlib.closing(patient):
-            document = patient.send("POST", path, {"dry_run": False}, repeatable=False)
+            document = patient.send("POST", path, {**wanted, "dry_run": False}, repeatable=False)
+            if document["generation"] is not None:
+                _wait_for_generation(patient, document["generation"])
         lines = ["Recovered. The nodes register again and elect leaders: see kraft status."]
+    elif document["generation"] is not None:
+        option = f" --lost {','.join(map(str, ids))}" if (ids := document["silent_node_ids"]) else ""
+        lines.append(f"To recover: kraft quorum recover{option}")
     print_document(invocation, {key: value for key, value in document.items() if key != "kind"}, lines)
 
 
+def _wait_for_generation(client: HttpClient, generation: int) -> None:
+    """Wait until the node has started again in the new quorum; `kraft status` says it if that takes longer."""
+    deadline_s = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline_s:
+        with contextlib.suppress(Failure):
+            if client.request("GET", QUORUM, retry=False).document()["generation"] >= generation:
+                client.request("GET", "/readyz", retry=False)
+                return
+        time.sleep(POLL_S)
+
+
 def _recovery_lines(plan: Mapping[str, Any]) -> Iterator[str]:
-    yield "Changes of topics, settings, users and rights since the metadata's backup are lost."
+    if plan["generation"] is None:
+        yield "Changes of topics, settings, users and rights since the metadata's backup are lost."
+    else:
+        yield "Records, and changes of topics, settings, users and rights, that only the lost nodes have are lost."
     nodes = nodes_text(plan["node_ids"], verb=False)
     yield f"{count(plan['partitions_count'], 'partition')}: the longest log on {nodes} leads."
+    if plan["generation"] is not None and (number := plan["partitions_behind_count"]):
+        yield f"{count(number, 'partition')} had no replica in sync on these, and may lack acknowledged records."
     if number := plan["partitions_without_log_count"]:
         yield f"{count(number, 'partition')} without a log on these: no leader for now."
     if plan["silent_node_ids"]:
@@ -85,7 +178,7 @@ def _recovery_lines(plan: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _lines(document: Mapping[str, Any]) -> list[str]:
-    """`kafka-metadata-quorum describe --status`, then the voters as a table."""
+    """`kafka-metadata-quorum describe --status`, then the voters and observers as a table."""
     leader = document.get("leader_id")
     facts = [
         ("ClusterId", document.get("cluster_id")),
@@ -95,8 +188,12 @@ def _lines(document: Mapping[str, Any]) -> list[str]:
         ("LastApplied", document.get("last_applied")),
         ("LogStartIndex", document.get("log_start_index")),
         ("LogEndIndex", document.get("log_end_index")),
+        ("WantedVoters", "off" if document.get("wanted_voters") == 0 else document.get("wanted_voters")),
+        ("Generation", document.get("generation")),
     ]
-    voters = [{**voter, "is_leader": voter["node_id"] == leader} for voter in document.get("voters", ())]
-    rows = [[column.text(voter) for column in COLUMNS] for voter in voters]
+    voters = [{**one, "role": "leader" if one["node_id"] == leader else "follower"} for one in document["voters"]]
+    nodes = [*voters, *({**one, "role": "observer"} for one in document.get("observers", ()))]
+    columns = fitting_columns(COLUMNS, nodes, is_wide=current().format == "wide")
+    rows = [[column.text(node) for column in columns] for node in nodes]
     lines = [f"{name + ':':<16}{value}" for name, value in facts if value is not None]
-    return [*lines, "", *table_lines([column.heading for column in COLUMNS], rows)]
+    return [*lines, "", *table_lines([column.heading for column in columns], rows)]

@@ -177,6 +177,7 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[dict[str,
         "healthy": None,
         "reasons": [],
         "notices": [],
+        "keeping": [],
         "hints": [],
         "nodes": nodes,
         "leader_id": None,
@@ -251,6 +252,7 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     nodes = document["nodes"]
     brokers = list_brokers(client, with_lag=True)
     document["notices"] = health.get("notices", [])
+    document["keeping"] = health.get("keeping", [])
     document["hints"] = _hints(health, brokers)
     for broker in brokers:
         row = next((row for row in nodes if row["node_id"] == broker["broker_id"]), None)
@@ -258,7 +260,7 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
             nodes.append(
                 row := _remote_row(broker, is_voter=broker["broker_id"] in voters, http_scheme=client.server.scheme)
             )
-        row |= _holdings(broker)
+        row |= _holdings(broker) | {"role": "voter" if broker["broker_id"] in voters else "observer"}
         if row["state"] == "ready":
             row["state"] = _state_of(broker)
     for row in nodes:

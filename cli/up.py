@@ -58,6 +58,7 @@ class _Options:
     any_port: bool
     fresh: bool
     added: int | None
+    voters: int | None
     node_ids: Sequence[int]
     secure: bool
     hosts: Sequence[str]
@@ -92,6 +93,9 @@ class _NodesCount(click.IntRange):
 @click.option("--fresh", is_flag=True, help="Delete the cluster in the folder, then start a new one.")
 @click.option("--add", "added", type=click.IntRange(1, NODES_MAX), metavar="N", help="Add N nodes to the cluster.")
 @click.option(
+    "--voters", type=click.Choice(["1", "3", "5"]), help="How many voters the cluster keeps, as kraft quorum keep."
+)
+@click.option(
     "--node", "node_ids", type=int, multiple=True, metavar="ID", help="Start this node only; may be repeated."
 )
 @click.option("--secure", is_flag=True, help="Encryption, logins and access control for a new cluster.")
@@ -112,6 +116,7 @@ def up(
     settings: tuple[str, ...],
     fresh: bool,
     added: int | None,
+    voters: str | None,
     node_ids: tuple[int, ...],
     secure: bool,
     hosts: tuple[str, ...],
@@ -123,7 +128,7 @@ def up(
     on. The first 1, 3 or 5 nodes vote in the metadata quorum. The nodes run in the background and log to the folder. An
     existing cluster keeps its nodes, ports and data.
 
-    With 3 nodes or more a topic has 3 replicas and a write needs 2 of them; with 2 nodes 2 and 1, with one 1 and 1. To
+    With 3 nodes or more a topic has 3 replicas and a write needs 2 of them; with 2 nodes 2 and 1. To
     change that use --set default.replication.factor=... and min.insync.replicas=...
 
     With -n auto the cluster has a node for each core and a topic 1 replica, for throughput: all would be lost with the
@@ -132,8 +137,8 @@ def up(
     With --secure other machines can reach the cluster, which lets in only users that it knows; the first is admin. This
     machine's commands log in by themselves. With --host localhost only this machine can reach it.
 
-    --add starts more nodes in a running cluster. They don't vote, and have no partitions until you move some:
-    kraft partition move TOPIC --to 2,3,4
+    --add starts more nodes in a running cluster. With --add 2 --voters 3 a single node grows into a cluster that
+    outlasts the loss of one: all three vote, and topics get 3 replicas, unless their number was stated.
     """
     if added is not None and (nodes is not None or fresh or node_ids):
         raise click.UsageError("--add needs an existing cluster: leave out -n, --fresh and --node.")
@@ -148,7 +153,9 @@ def up(
     if hosts:
         importlib.import_module("cli.local.secure_settings").check_hosts(hosts)
     directory = Path(data_directory)
-    options = _Options(count, uses_cores, settings, any_port, fresh, added, node_ids, secure, hosts)
+    options = _Options(
+        count, uses_cores, settings, any_port, fresh, added, int(voters) if voters else None, node_ids, secure, hosts
+    )
     was_created = create_directory(directory)
     try:
         with exclusive(directory), StatusLine(invocation) as status_line:
@@ -170,7 +177,7 @@ def up(
 def _run_ephemeral(invocation: Invocation, nodes: int, settings: Sequence[str]) -> None:
     context = click.get_current_context()
     source, typed = context.get_parameter_source, click.core.ParameterSource.COMMANDLINE
-    others = ("data_directory", "any_port", "fresh", "added", "node_ids", "secure", "hosts")
+    others = ("data_directory", "any_port", "fresh", "added", "voters", "node_ids", "secure", "hosts")
     if any(source(name) is typed for name in others):
         raise click.UsageError("--ephemeral chooses ports and folder itself: it goes with -n and --set only.")
     fork_node = installation().prepare_forks()
@@ -212,8 +219,30 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     if cluster.is_new and not options.node_ids:
         cluster = replace(cluster, is_new=False)
         write_cluster(cluster)
+    voters = None
+    if options.added is not None or options.voters is not None:
+        cluster, voters = _grow(invocation, cluster, options, environment, status_line)
+    added = len(cluster.adding) if options.added is not None else 0
+    if options.voters is not None or (cluster.adding and not options.node_ids):
+        write_cluster(cluster := replace(cluster, adding=()))
+    status_line.clear()
+    seconds = time.monotonic() - began_s
+    report(invocation, cluster, directory, started=len(down) + added, added=added, voters=voters, seconds=seconds)
+
+
+def _grow(
+    invocation: Invocation,
+    cluster: LocalCluster,
+    options: _Options,
+    environment: dict[str, str],
+    status_line: StatusLine,
+) -> tuple[LocalCluster, list[int] | None]:
+    """The cluster with the added nodes, and its voters if a number of them was asked for."""
+    growth = importlib.import_module("cli.membership.growth")
+    chosen, timeout_s = chosen_access(invocation), invocation.timeout_s or TIMEOUT_S
+    if options.voters is not None:
+        growth.check_voters_can_change(cluster, chosen, timeout_s=timeout_s)
     if options.added is not None:
-        growth = importlib.import_module("cli.membership.growth")
         cluster = growth.grow(
             cluster,
             options.added,
@@ -222,19 +251,13 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
             any_port=options.any_port,
             timeout_s=timeout_s,
             status_line=status_line,
-            chosen=chosen_access(invocation),
+            chosen=chosen,
         )
-    assert cluster is not None, "grow returns it"
-    status_line.clear()
-    seconds = time.monotonic() - began_s
-    report(
-        invocation,
-        cluster,
-        directory,
-        started=len(down) + (options.added or 0),
-        added=options.added or 0,
-        seconds=seconds,
-    )
+    if options.voters is None:
+        return cluster, None
+    status_line.show("waiting for the voters")
+    cluster, voters = growth.with_voters(cluster, options.voters, chosen, timeout_s=timeout_s)
+    return cluster, voters
 
 
 def _delete(invocation: Invocation, cluster: LocalCluster, settings: Sequence[str]) -> None:
@@ -252,7 +275,9 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
         raise click.UsageError("--host needs --secure: other machines reach secure clusters only.")
     hosts = options.hosts if options.secure else None
     nodes = _cores() if options.uses_cores else options.nodes or 1
-    cluster: LocalCluster = formation.plan(directory, nodes, any_port=options.any_port, hosts=hosts)
+    cluster: LocalCluster = formation.plan(
+        directory, nodes, any_port=options.any_port, hosts=hosts, voters_max=options.voters
+    )
     check_ports(cluster.nodes, advice=OTHER_PORTS)
     formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
     return cluster

@@ -1,19 +1,20 @@
 """The Raft core, on top of pysyncobj's SyncObj. One thread owns it and makes all calls.
 
 Layers, bottom to top: the library with readable names (pinned_syncobj.py), elections (elections.py), replication
-(replication.py), and in this module proposals, applying, snapshots, failure and the order of one tick.
+(replication.py), changes of the voters (voter_changes.py), and in this module proposals, applying, snapshots, failure
+and the order of one tick. Every node runs a core: an observer is a node that its set of voters does not name.
 
 Contract with the driver
-- `transport` is a pysyncobj `Transport` with one more method, `flush()`. `send(voter, message) -> bool` only queues,
+- `transport` is a pysyncobj `Transport` with two more methods, `flush` and `peer`. `send(node, message)` only queues,
   and returns False if it did not. The transport sends queued messages when the core calls `flush()`, after it has
   synced whatever they acknowledge. `ready` is always True. The transport drops messages that are not as in
   raft_messages.py.
 - The transport calls `self._onNodeConnected(Voter(id))`, `self._onNodeDisconnected(...)` and
-  `self._onMessageReceived(Voter(id), message)` for voters only, on the core's thread and never from inside `send` or
+  `self._onMessageReceived(Voter(id), message)` for any node, on the core's thread and never from inside `send` or
   `flush`. `tick()` must run soon afterwards; one tick may serve many messages.
 - `tick()` runs at least every 50 ms, and soon after any message, connection or proposal. It returns True if it must run
   again at once. It never raises: the core reports a fatal error once to `on_failure`, then ignores all calls.
-- The core runs callbacks at the end of `tick()`. They may call `propose`, `barrier` and `status`, not `tick`. A
+- The core runs callbacks at the end of `tick()`. They may call `propose` and `barrier`, not `tick`. A
   callback that raises is a fatal error.
 """
 
@@ -34,13 +35,12 @@ from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.raft_messages import RaftMessage
 from kraft.replication import Replication
 from kraft.snapshot import Snapshot, load_snapshot, store_snapshot
-from kraft.status import QuorumStatus, RoleChange, VoterStatus
-from kraft.voter_directories import decode_changes, encode_changes, with_changes
+from kraft.status import RoleChange
+from kraft.voter_changes import Outcome, VoterChanges
+from kraft.voter_directories import decode_changes, with_changes
+from kraft.voter_set import Lineage, Peer, VoterSet, VoterSets, decode_voter_set
 from kraft.voters import Voter
 from wire.errors import ErrorCode, RefusedError
-
-Outcome = Callable[[object, QuorumError | None], None]
-"""Called once: (the state machine's answer, None), or (None, NotLeader | OutcomeUnknown)."""
 
 APPLY_ENTRIES_MAX = 1_000
 """Entries applied per tick, so that heartbeats and votes do not wait for a long log."""
@@ -57,26 +57,30 @@ class CoreTransport(Protocol):
     def ready(self) -> bool: ...
     def send(self, node: Any, message: Any) -> bool: ...
     def flush(self) -> None: ...
+    def peer(self, node_id: int) -> Peer | None: ...
     def destroy(self) -> None: ...
 
 
 class StampingTransport:
-    """Adds this voter's directory id to every message."""
+    """Adds this node's directory id and lineage to every message."""
 
     ready = True
 
-    def __init__(self, transport: CoreTransport, directory: bytes) -> None:
+    def __init__(self, transport: CoreTransport, directory: bytes, lineage: Callable[[], Lineage | None]) -> None:
         self._transport = transport
+        self._lineage = lineage
         self._directory = directory
         self.flush = transport.flush
         self.destroy = transport.destroy
 
     def send(self, voter: Voter, message: dict[str, Any]) -> bool:
         message["directory"] = self._directory
+        if (lineage := self._lineage()) is not None:
+            message["lineage"] = lineage
         return self._transport.send(voter, message)
 
 
-class Core(Replication):
+class Core(VoterChanges):
     def __init__(
         self,
         config: QuorumConfig,
@@ -93,13 +97,15 @@ class Core(Replication):
 
         `on_applied` gets the last applied index, at most once per tick, after the outcomes of that tick's proposals.
         """
-        assert config.is_voter, f"node {config.node_id} is no voter"
         self.config = config
         self.state_machine = state_machine
         self.failure: BaseException | None = None
+        self.fetched_index = 0
+        """The state machine got up to this entry from log_follower.py, and takes no earlier one (V12)."""
+        self.peer = transport.peer
         self._on_applied, self._on_role_change, self._on_failure = on_applied, on_role_change, on_failure
         self._waiting: dict[int, tuple[int, Outcome]] = {}
-        self._outcomes: list[tuple[Outcome, object, QuorumError | None]] = []
+        self._outcomes: list[tuple[Outcome, object, QuorumError | RefusedError | None]] = []
         self._open_barriers: list[Outcome] = []
         self._snapshot_index = 1
         self._applied_bytes = 0
@@ -118,17 +124,19 @@ class Core(Replication):
         config = self.config
         self.journal = open_journal(config, self.disk)
         self.directories = {}
+        self.voters = VoterSet.configured(config.voters, {})
+        self.voter_sets = VoterSets(self.voters)
         snapshot = load_snapshot(self.disk)
         self.journal.align(*((1, 0) if snapshot is None else (snapshot.index, snapshot.term)))
         others = [Voter(node_id) for node_id in sorted(config.voters) if node_id != config.node_id]
         super().__init__(Voter(config.node_id), others, self._library_config(), transport)
-        self.links = StampingTransport(transport, self.journal.directory_id.bytes)
+        self.links = StampingTransport(transport, self.journal.directory_id.bytes, lambda: self.lineage)
         try:
             self._recover(snapshot)
         except BaseException:
             self.journal.close()
             raise
-        if not others:
+        if not self.others:
             self.campaign_at = self.now()
 
     def _library_config(self) -> SyncObjConf:
@@ -156,7 +164,9 @@ class Core(Replication):
         while self.applied < self.committed:
             self.apply_committed()
         self._reported_applied = self.applied
-        if self.directories and self.directories.keys() != self.config.voters.keys():
+        self.follow_voters(self.journal.entries_between(self.applied + 1, self.journal.last_index))
+        was_voter = self.journal.directory_id in self.directories.values()
+        if was_voter and not self.voters.is_logged and self.directories.keys() != self.config.voters.keys():
             raise WrongVotersError(self.config.voters, self.directories)
         if self.journal.last_term > self.current_term:
             self.store_term(self.journal.last_term, self.config.node_id)  # an older file: it may have voted then
@@ -191,7 +201,7 @@ class Core(Replication):
         self.links.flush()
         self.campaign_when_due()
         self.tick_library()
-        self._propose_new_directories()
+        self.advance_voter_changes()
         self.replicate()
         self.links.flush()
         assert self.state != LEADER or self.committed <= self.journal.durable_index, "counted what is not on disk"
@@ -200,6 +210,8 @@ class Core(Replication):
     def on_message(self, voter: Voter, message: RaftMessage) -> None:
         """Handle a message that the transport has validated."""
         if self.failure is not None or self._is_closed or self.foreign.ignores(voter.id, message, self.now()):
+            return
+        if (lineage := self.lineage) is not None and lineage.conflicts_with(message.get("lineage")):
             return
         try:
             self._handlers[message["type"]](self, voter, message)
@@ -217,6 +229,7 @@ class Core(Replication):
         "response_vote": Replication.on_response_vote,
         "pre_vote": Replication.on_pre_vote,
         "response_pre_vote": Replication.on_response_pre_vote,
+        "resigned": Replication.on_resigned,
     }
 
     def _run_callbacks(self) -> None:
@@ -255,7 +268,7 @@ class Core(Replication):
                 ErrorCode.THROTTLING_QUOTA_EXCEEDED,
                 f"{UNCOMMITTED_ENTRIES_MAX} metadata changes wait for a majority of the quorum: retry later",
             )
-        self._waiting[self._append(EntryKind.APPLICATION, command)] = (self.current_term, outcome)
+        self.append(EntryKind.APPLICATION, command, outcome)
 
     def barrier(self, outcome: Outcome) -> None:
         """Call `outcome` with an index once this leader has applied everything acknowledged before this call."""
@@ -265,8 +278,7 @@ class Core(Replication):
         # Barriers share an entry only within a tick: an older entry may have been acknowledged before this call.
         self._open_barriers.append(outcome)
         if len(self._open_barriers) == 1:
-            index = self._append(EntryKind.NO_OP, b"")
-            self._waiting[index] = (self.current_term, _all_of(self._open_barriers, index))
+            self.append(EntryKind.NO_OP, b"", _all_of(self._open_barriers, self.journal.last_index + 1))
 
     def skip(self, count: int, outcome: Outcome) -> None:
         """Append `count` empty entries, and call `outcome` with the last one's index once it is applied."""
@@ -274,14 +286,21 @@ class Core(Replication):
             outcome(None, NotLeader(self.leader_id))
             return
         for _ in range(count):
-            self._append(EntryKind.NO_OP, b"")
+            self.append(EntryKind.NO_OP, b"", None)
         index = self.journal.last_index
         self._waiting[index] = (self.current_term, _all_of([outcome], index))
 
-    def _append(self, kind: EntryKind, payload: bytes) -> int:
+    def append(self, kind: EntryKind, payload: bytes, outcome: Outcome | None) -> int:
+        """Append an entry as the leader, and return its index; `outcome` gets the answer when it is applied."""
         index = self.journal.last_index + 1
         self.journal.add(kind.prefix + payload, index, self.current_term)
+        if outcome is not None:
+            self._waiting[index] = (self.current_term, outcome)
         return index
+
+    def settle(self, outcome: Outcome, answer: object, error: QuorumError | RefusedError | None) -> None:
+        """Call `outcome` at the end of the tick."""
+        self._outcomes.append((outcome, answer, error))
 
     def _state_changed(self, old_state: int, _new_state: int) -> None:
         """The library's callback: a deposed leader ends its open proposals with OutcomeUnknown."""
@@ -292,19 +311,7 @@ class Core(Replication):
         unknown = OutcomeUnknown("leadership was lost before the change was known to be committed")
         self._outcomes += [(outcome, None, unknown) for _term, outcome in self._waiting.values()]
         self._waiting.clear()
-
-    def _propose_new_directories(self) -> None:
-        """Propose the new directory of each voter that lost its old one and has caught up."""
-        if self.state != LEADER:
-            return
-        for voter in self.others:
-            change = self.newcomers.next_change(
-                voter.id,
-                match_index=self.progress[voter].match_index,
-                committed=self.directories.get(voter.id),
-            )
-            if change is not None:
-                self._append(EntryKind.VOTER_DIRECTORIES, encode_changes([change]))
+        self.abandon_voter_change()
 
     # Applying
 
@@ -325,21 +332,28 @@ class Core(Replication):
     def _apply(self, command: bytes, index: int) -> object:
         kind = command[0]
         if kind == EntryKind.APPLICATION:
-            return self.state_machine.apply(index, command[1:])
-        if kind == EntryKind.VOTER_DIRECTORIES:
+            return self.state_machine.apply(index, command[1:]) if index > self.fetched_index else None
+        if kind == EntryKind.NO_OP:
+            return None
+        if kind == EntryKind.VOTERS:
+            self.voter_sets.applied = decode_voter_set(command[1:])
+        elif kind == EntryKind.VOTER_DIRECTORIES:
             self.directories = with_changes(self.directories, decode_changes(command[1:]))
-            for voter in self.progress:
-                self.count_match(voter)
-            # After a restart of the whole cluster voters need the committed directories before any new commit.
-            self.journal.mark_commit_index()
-        elif kind != EntryKind.NO_OP:
+            self.voter_sets.applied = VoterSet.configured(self.config.voters, self.directories)
+        else:
             raise DamagedError(self.disk.path(JOURNAL_FILE), f"entry {index} is of a kind ({kind}) of a later release")
-        return None
+        self.applied = index
+        self.follow_voters()
+        # After a restart of the whole cluster nodes need the committed voters before any new commit.
+        self.journal.mark_commit_index()
+        return index
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the state machine's state by a durable snapshot."""
-        self.state_machine.restore(snapshot.index, snapshot.state)
+        if snapshot.index > self.fetched_index:
+            self.state_machine.restore(snapshot.index, snapshot.state)
         self.directories = dict(snapshot.directories)
+        self.voter_sets.applied = snapshot.voters or VoterSet.configured(self.config.voters, self.directories)
         self.applied = snapshot.index
         self.committed = max(self.committed, snapshot.index)
         self._snapshot_index = snapshot.index
@@ -350,9 +364,12 @@ class Core(Replication):
         is_due = self.applied - self._snapshot_index >= self.config.snapshot_entries
         if not is_due and self._applied_bytes < self.config.snapshot_journal_bytes:
             return
+        if self.applied < self.fetched_index:
+            return
         term = self.journal.term_at(self.applied)
         assert term is not None
-        snapshot = Snapshot(self.applied, term, self.directories, self.state_machine.snapshot())
+        voters = self.voter_sets.applied if self.voter_sets.applied.is_logged else None
+        snapshot = Snapshot(self.applied, term, self.directories, self.state_machine.snapshot(), voters)
         store_snapshot(self.disk, snapshot.encode())
         self._snapshot_index = self.applied
         self._applied_bytes = 0
@@ -377,6 +394,11 @@ class Core(Replication):
             logger.critical("metadata quorum of node %d failed", self.config.node_id, exc_info=failure)
         self._settle_all()
         self._call_safely(self._on_failure, failure)
+
+    def halt(self) -> None:
+        """Ignore all further calls and write nothing more, as after a failure."""
+        self.failure = OutcomeUnknown("this node has left the quorum")
+        self._settle_all()
 
     def _settle_all(self) -> None:
         self._abandon_waiting()
@@ -428,7 +450,16 @@ class Core(Replication):
 
     @property
     def last_applied(self) -> int:
-        return self.applied
+        return max(self.applied, self.fetched_index)
+
+    @property
+    def snapshot_index(self) -> int:
+        return self._snapshot_index
+
+    @property
+    def lineage(self) -> Lineage | None:
+        """That of the applied entries; None before the first one, when this node may join any quorum."""
+        return self.voter_sets.applied.lineage if self.last_applied > 1 else None
 
     @property
     def commit_index(self) -> int:
@@ -462,43 +493,11 @@ class Core(Replication):
         """(last applied index, the state machine's snapshot at it)."""
         return self.applied, self.state_machine.snapshot()
 
-    def status(self) -> QuorumStatus:
-        return QuorumStatus(
-            node_id=self.config.node_id,
-            term=self.term,
-            leader_id=self.leader_id,
-            commit_index=self.committed,
-            last_applied=self.applied,
-            log_start_index=self.journal.first_index,
-            log_end_index=self.journal.last_index,
-            snapshot_index=self._snapshot_index,
-            voters=tuple(self._voter_status(node_id) for node_id in sorted(self.config.voters)),
-        )
-
-    def _voter_status(self, node_id: int) -> VoterStatus:
-        host, port = self.config.voters[node_id]
-        if node_id == self.config.node_id:
-            return VoterStatus(
-                node_id, host, port, self.journal.durable_index, 0, 0, directory_ok=self.has_committed_directory
-            )
-        progress = self.progress.get(Voter(node_id)) if self.is_leader else None
-        if progress is None or progress.directory is None:
-            return VoterStatus(node_id, host, port, None, None, None, directory_ok=node_id in self.directories)
-        return VoterStatus(
-            node_id,
-            host,
-            port,
-            match_index=progress.match_index,
-            lag=self.journal.last_index - progress.match_index,
-            last_heard_ms=int(1000 * (self.now() - self.last_response_at[Voter(node_id)])),
-            directory_ok=self._committed_directories.get(node_id) == progress.directory,
-        )
-
 
 def _all_of(outcomes: list[Outcome], index: int) -> Outcome:
     """One outcome for the barriers that share an entry."""
 
-    def outcome(_answer: object, error: QuorumError | None) -> None:
+    def outcome(_answer: object, error: QuorumError | RefusedError | None) -> None:
         for waiting in outcomes:
             waiting(None if error else index, error)
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 NEW_SUFFIX = ".new"
+MOVING_SUFFIX = ".moving"
 
 
 class File(Protocol):
@@ -154,12 +155,21 @@ def move_files(directory: Path, names: Iterable[str], folder_name: str) -> None:
     """Move these files, as far as they exist, durably into a new folder in the directory."""
     candidates = (directory / (folder_name if number == 1 else f"{folder_name}-{number}") for number in count(1))
     folder = next(candidate for candidate in candidates if not candidate.exists())
-    folder.mkdir()
-    for name in names:
-        with contextlib.suppress(FileNotFoundError):
-            (directory / name).rename(folder / name)
-    _sync_directory(folder)
+    folder.with_name(folder.name + MOVING_SUFFIX).mkdir(exist_ok=True)
     _sync_directory(directory)
+    finish_moves(directory, names)
+
+
+def finish_moves(directory: Path, names: Iterable[str]) -> None:
+    """Complete a `move_files` that has begun; its folder gets its name last."""
+    for folder in directory.glob(f"*{MOVING_SUFFIX}"):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                (directory / name).rename(folder / name)
+        _sync_directory(folder)
+        _sync_directory(directory)
+        folder.rename(folder.with_suffix(""))
+        _sync_directory(directory)
 
 
 def _sync_directory(directory: Path) -> None:

@@ -5,8 +5,11 @@ Invariants
   (Raft thesis 9.6). So a voter that was disconnected does not depose the leader when it returns.
 - A voter ignores candidates for the minimum election timeout after contact with a leader, and so does a leader in
   contact with a majority (thesis 4.2.3).
-- A voter counts once per term, and only with its committed directory. With another one it neither votes nor campaigns
-  (kraft/voter_directories.py).
+- A candidate counts a vote once per term, and only that of a voter of its own set with that set's directory. Only such
+  a voter campaigns.
+- V6: once the voters are in the log, a node votes whatever its own set says, which may be older than the candidate's.
+  Before that, a voter without its committed directory does not vote (kraft/voter_directories.py).
+- V7: only voters count for the leader's lease.
 - In its first elections a process waits for all connected voters, and yields to one that has committed more than its
   own log holds: a majority that was put back from a backup then gets the newer metadata of the others (S22).
 - Term and vote are durable before any reply that depends on them (S16).
@@ -14,23 +17,28 @@ Invariants
 
 import math
 from typing import Any
-from uuid import UUID
 
 from kraft.journal import DurableJournal
 from kraft.pinned_syncobj import CANDIDATE, FOLLOWER, LEADER, PinnedSyncObj
 from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage
+from kraft.voter_set import VoterSet
 from kraft.voters import Voter
 
 PATIENT_ROUNDS = 3
 """How many pre-votes after a start wait for the answers of all connected voters."""
+OBSERVER_HEARTBEAT_S = 1.0
+OBSERVER_TIMEOUT_S = 3.0
+"""An observer forgets a leader that is silent for this long."""
 
 
 class Elections(PinnedSyncObj):
-    """A subclass sets `config`, `journal` and `directories` before it calls the constructor."""
+    """A subclass sets `config`, `journal` and `voters` before it calls the constructor."""
 
     config: QuorumConfig
     journal: DurableJournal
+    voters: VoterSet
+    """The set that counts. Any thread may read it."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -40,28 +48,25 @@ class Elections(PinnedSyncObj):
         self._patient_rounds = PATIENT_ROUNDS
         self._has_won_pre_vote = False
         self._votes: tuple[int, set[int]] = (0, set())
+        self._resigned_term = -1
+        self.may_campaign = True
+        """False while the driver still asks the other nodes whether this quorum was replaced by a recovery."""
 
     @property
-    def directories(self) -> dict[int, UUID]:
-        """The committed directory id of each voter, as applied."""
-        return self._directories
-
-    @directories.setter
-    def directories(self, directories: dict[int, UUID]) -> None:
-        self._directories = directories
-        self._committed_directories = {node_id: directory.bytes for node_id, directory in directories.items()}
+    def is_voter(self) -> bool:
+        return self.config.node_id in self.voters.members
 
     @property
     def has_committed_directory(self) -> bool:
-        """Whether this voter's directory is the committed one."""
-        return self._committed_directories.get(self.config.node_id) == self.journal.directory_id.bytes
+        """Whether this node is a voter with the directory that its set names."""
+        return self.voters.has(self.config.node_id, self.journal.directory_id.bytes)
 
     def is_from_committed_directory(self, voter: Voter, message: RaftMessage) -> bool:
-        """Whether the message carries the committed directory id of its sender."""
-        return self._committed_directories.get(voter.id) == message["directory"]
+        """Whether the sender is a voter with the directory that this node's set names."""
+        return self.voters.has(voter.id, message["directory"])
 
     def is_majority(self, voters: int) -> bool:
-        return 2 * voters > len(self.config.voters)
+        return self.voters.is_majority(voters)
 
     def campaign_when_due(self) -> None:
         """Start a pre-vote if the election timeout has passed. A single voter wins it at once.
@@ -71,24 +76,28 @@ class Elections(PinnedSyncObj):
         now = self.now()
         if self.state == LEADER or now < self.campaign_at or self._has_won_pre_vote:
             return
-        self.campaign_at = now + self.election_timeout_s()
+        self.campaign_at = now + self._patience_s()
         self.leader = None
-        if not self.has_committed_directory:
+        if not (self.has_committed_directory and self.may_campaign):
             return
         self._pre_votes = {self.config.node_id}
-        self._awaited = set(self.connected) if self._patient_rounds > 0 else set()
+        self._awaited = self.connected & self.others if self._patient_rounds > 0 else set()
         self._patient_rounds -= 1
         for voter in self.others:
             self.links.send(voter, self._candidacy("pre_vote", self.current_term + 1))
         self._campaign_if_winnable()
+
+    def _patience_s(self) -> float:
+        """How long this node waits for its leader's next message."""
+        return self.election_timeout_s() if self.is_voter else OBSERVER_TIMEOUT_S
 
     def hasten_first_election(self) -> None:
         """Let the voter with the smallest id campaign as soon as it has links to a majority of a new cluster.
 
         The others would only wait for their election timeouts, and still do so if it does not win.
         """
-        is_first = self.current_term == 0 and self.config.node_id == min(self.config.voters)
-        if is_first and self._pre_votes is None and self.is_majority(1 + len(self.connected)):
+        is_first = self.current_term == 0 and self.config.node_id == min(self.voters.members)
+        if is_first and self._pre_votes is None and self.is_majority(1 + len(self.connected & self.others)):
             self.campaign_at = min(self.campaign_at, self.now())
 
     def _candidacy(self, kind: str, term: int) -> dict[str, Any]:
@@ -104,16 +113,25 @@ class Elections(PinnedSyncObj):
 
     def tick_library(self) -> None:
         """Let the library campaign if the pre-vote was won, count matches, apply, send heartbeats, compact."""
+        if self._has_won_pre_vote:
+            self.library_tick()
+            self._has_won_pre_vote = False
+            return
+        # The library reads the clock again, and would campaign without a pre-vote, also on an observer.
+        campaign_at, self.campaign_at = self.campaign_at, math.inf
         self.library_tick()
-        self._has_won_pre_vote = False
+        self.campaign_at = campaign_at
 
     def has_leader_contact(self) -> bool:
         """Whether this node had contact with the leader, or as the leader with a majority, within the minimum election
         timeout.
         """
         since = self.now() - self.config.election_timeout_min_s
+        if self._resigned_term == self.current_term:
+            return False
         if self.state == LEADER:
-            return self.is_majority(1 + sum(contact_at > since for contact_at in tuple(self.last_response_at.values())))
+            voters, contacts = self.voters, self.last_response_at.copy()
+            return voters.is_majority(1 + sum(at > since and one.id in voters.members for one, at in contacts.items()))
         return self.leader_contact_at > since
 
     def leader_silent_ms(self) -> int:
@@ -140,9 +158,36 @@ class Elections(PinnedSyncObj):
         self.leader = voter
         self._patient_rounds = 0
         self.leader_contact_at = self.now()
-        self.campaign_at = self.leader_contact_at + self.election_timeout_s()
+        self.campaign_at = self.leader_contact_at + self._patience_s()
         self._pre_votes = None
         self._has_won_pre_vote = False
+
+    def step_down(self, successor: Voter) -> None:
+        """Stop leading, and announce it to all nodes, so that they elect `successor` without a timeout."""
+        self.become_follower()
+        self._end_leadership()
+        self._announce_resignation(successor.id)
+
+    def on_resigned(self, _voter: Voter, message: RaftMessage) -> None:
+        if message["term"] != self.current_term or self.state != FOLLOWER or self.has_resigned(message["term"]):
+            return
+        self._end_leadership()
+        if message["successor"] == self.config.node_id:
+            self._announce_resignation(self.config.node_id)  # the pre-vote may overtake the leader's own message
+            self.campaign_at = -math.inf
+
+    def has_resigned(self, term: int) -> bool:
+        """Whether the leader of this term is known to have stepped down."""
+        return term == self._resigned_term
+
+    def _end_leadership(self) -> None:
+        self._resigned_term = self.current_term
+        self.leader = None
+        self.campaign_at = self.now() + self._patience_s()
+
+    def _announce_resignation(self, successor_id: int) -> None:
+        for node in self.connected:
+            self.links.send(node, {"type": "resigned", "term": self.current_term, "successor": successor_id})
 
     def on_pre_vote(self, voter: Voter, message: RaftMessage) -> None:
         granted = (
@@ -174,11 +219,7 @@ class Elections(PinnedSyncObj):
         self._campaign_if_winnable()
 
     def on_request_vote(self, voter: Voter, message: RaftMessage) -> None:
-        if (
-            self.has_leader_contact()
-            or not self.has_committed_directory
-            or not self.is_from_committed_directory(voter, message)
-        ):
+        if self.has_leader_contact() or not self._takes_candidate(voter, message):
             return
         if message["term"] > self.current_term:
             self.adopt_term(message["term"])
@@ -190,10 +231,15 @@ class Elections(PinnedSyncObj):
         self.links.send(voter, {"type": "response_vote", "term": self.current_term})
 
     def _may_vote_for(self, voter: Voter, message: RaftMessage) -> bool:
-        """Whether both voters have their committed directory and the candidate's log is up to date (Raft 5.4.1)."""
+        """Whether this node takes the candidate, and the candidate's log is up to date (Raft 5.4.1)."""
         theirs = (message["last_log_term"], message["last_log_index"])
         ours = (self.journal.last_term, self.journal.last_index)
-        return self.has_committed_directory and self.is_from_committed_directory(voter, message) and theirs >= ours
+        return self._takes_candidate(voter, message) and theirs >= ours
+
+    def _takes_candidate(self, voter: Voter, message: RaftMessage) -> bool:
+        if self.voters.is_logged or ("lineage" in message and message["lineage"].quorum_id):
+            return True
+        return self.has_committed_directory and self.is_from_committed_directory(voter, message)
 
     def on_response_vote(self, voter: Voter, message: RaftMessage) -> None:
         if (

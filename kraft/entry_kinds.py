@@ -9,6 +9,7 @@ class EntryKind(IntEnum):
     APPLICATION = 0
     NO_OP = 1
     VOTER_DIRECTORIES = 16
+    VOTERS = 17
 
     @property
     def prefix(self) -> bytes:

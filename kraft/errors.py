@@ -30,12 +30,25 @@ class PeerUnavailable(QuorumError):  # noqa: N818 - the name is the answer
 class OtherHistoryError(Exception):
     """The quorum goes on from other metadata than this node has applied, so the node must start again (S22).
 
-    `gives_up_journal`: an operator has accepted the quorum's history, and this voter's own is to be set aside first.
+    `gives_up_journal`: an operator has accepted the quorum's history, and this node's own is to be set aside first.
+    `generation`: that of the quorum, if it was recovered from a lost majority.
     """
 
-    def __init__(self, reason: str, *, gives_up_journal: bool = False) -> None:
+    def __init__(self, reason: str, *, gives_up_journal: bool = False, generation: int | None = None) -> None:
         super().__init__(reason)
         self.gives_up_journal = gives_up_journal
+        self.generation = generation
+
+
+class OlderCopyError(Exception):
+    """This node takes itself for the only voter, although its quorum has gone on with other voters."""
+
+    def __init__(self, peer_id: int, voter_ids: Iterable[int]) -> None:
+        super().__init__(
+            f"this node's metadata has it as the only voter, but node {peer_id} knows the later voters "
+            f"{sorted(voter_ids)}: its folders are an older copy. Move its metadata and log directories away, and "
+            "start it with --format: it copies everything from the other nodes"
+        )
 
 
 class WrongVotersError(Exception):

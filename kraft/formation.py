@@ -1,8 +1,8 @@
-"""Format a voter's metadata directory, or open it.
+"""Format a node's metadata directory, or open it.
 
 In a new cluster every voter is formatted with the same `initial_directories`, which become the first entry of each log,
-committed from the start. A voter that lost its directory starts with an empty log and a new directory id, and does not
-vote until the leader has committed that id (kraft/voter_directories.py).
+committed from the start. Any other node, also a voter that lost its directory, starts with an empty log and a new
+directory id. It does not count as a voter until the leader has logged that id (kraft/voter_directories.py).
 
 Invariant: the journal is created last, so a journal without a term and vote means damage.
 """
@@ -14,7 +14,7 @@ from uuid import UUID, uuid4
 from kraft import journal as journal_file
 from kraft import snapshot as snapshot_file
 from kraft import term_and_vote as term_and_vote_file
-from kraft.disk import Disk, move_files
+from kraft.disk import Disk, finish_moves, move_files
 from kraft.entry_kinds import EntryKind
 from kraft.errors import DamagedError
 from kraft.journal import DurableJournal, Entry
@@ -22,6 +22,7 @@ from kraft.quorum_config import QuorumConfig
 from kraft.term_and_vote import TermAndVote
 from kraft.voter_directories import encode_changes, formation
 
+FILE_NAMES = (snapshot_file.FILE_NAME, term_and_vote_file.FILE_NAME, journal_file.FILE_NAME)
 BASE_ENTRY: Entry = (EntryKind.NO_OP.prefix, 1, 0)
 """Every log starts with this empty entry, so two logs always have a common one."""
 
@@ -55,5 +56,10 @@ def format_voter(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID]
 
 
 def set_journal_aside(directory: Path, folder_name: str) -> None:
-    """Move the files of a voter that does not run into a new folder beneath them; it then joins as an empty voter."""
-    move_files(directory, (snapshot_file.FILE_NAME, term_and_vote_file.FILE_NAME, journal_file.FILE_NAME), folder_name)
+    """Move the files of a node that does not run into a new folder beneath them; it then joins with an empty log."""
+    move_files(directory, FILE_NAMES, folder_name)
+
+
+def finish_setting_aside(directory: Path) -> None:
+    """Complete a `set_journal_aside` that a crash has interrupted."""
+    finish_moves(directory, FILE_NAMES)

@@ -1,7 +1,7 @@
 """The public interface of the metadata quorum, for asyncio code on the node's loop.
 
-`MetadataQuorum` is the interface, `RaftQuorum` a voter, and `Observer` (kraft/observer.py) a node that applies the log
-without voting.
+`MetadataQuorum` is the interface, and `RaftQuorum` its implementation for every node: a voter, or an observer that
+keeps the log without a vote.
 
 When `propose` returns, the command is on the disks of a majority and applied on this node. After `NotLeader` nothing
 was appended. After `OutcomeUnknown` the command may be committed. A leader may act as the controller only after a
@@ -10,7 +10,9 @@ was appended. After `OutcomeUnknown` the command may be committed. A leader may 
 
 from collections.abc import Awaitable, Callable
 from typing import Protocol
+from uuid import UUID
 
+from kraft.generations import Standing, WholeLog
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.raft_member import RaftMember
 from kraft.status import QuorumStatus, RoleChange, VoterStatus
@@ -91,6 +93,34 @@ class MetadataQuorum(Protocol):
         Raises NotLeader or OutcomeUnknown.
         """
 
+    async def log_voters(self, quorum_id: UUID) -> None:
+        """Have the configured voters written to the log soon, under this random id; raises NotLeader, OutcomeUnknown.
+
+        Only then can they change. Call it when no node of an older release is left.
+        """
+
+    async def change_voter(self, node_id: int, *, is_voter: bool, timeout_s: float) -> int:
+        """Make a node a voter or an observer, and return the index at which that is committed.
+
+        Raises NotLeader, also after a leader has resigned so that its successor can remove it; OutcomeUnknown; or
+        RefusedError with nothing changed (`VoterChanges.change_voter`).
+        """
+
+    async def resign(self) -> bool:
+        """Hand the leadership to another voter; False if this node does not lead, or no voter can take over."""
+
+    async def standing(self) -> Standing:
+        """What this node has of the log, for a recovery; raises OutcomeUnknown."""
+
+    async def whole_log(self) -> WholeLog:
+        """The state and all later commands, committed or not, for a recovery; raises OutcomeUnknown."""
+
+    async def begin_generation(self, *, index: int, term: int, state: bytes, quorum_id: UUID) -> int:
+        """Replace the log by this state, with this node as the only voter, and return the new generation.
+
+        The node must start again afterwards. Raises RefusedError if there is a leader, or OutcomeUnknown.
+        """
+
     def status(self) -> QuorumStatus:
         """The member's status. Term and leader are current; the rest is up to 0.25 s behind a change, else 0.75 s."""
 
@@ -111,15 +141,14 @@ class MetadataQuorum(Protocol):
         """Set the handler of other nodes' requests; without one they end in PeerUnavailable."""
 
     def set_peer_endpoint(self, node_id: int, host: str, port: int) -> None:
-        """Set the peer address of a node that is no voter; those of voters are in the configuration."""
+        """Set the peer address under which a node is registered."""
 
     def forget_peer(self, node_id: int) -> None:
-        """Stop dialing a node that left the cluster and is no voter."""
+        """Stop dialing a node that left the cluster, unless it is a voter."""
 
 
 class RaftQuorum(ThreadedQuorum):
-    """A voter, on its own thread so that it and the node's loop do not delay each other."""
+    """A member on its own thread so that it and the node's loop do not delay each other."""
 
     def __init__(self, config: QuorumConfig, state_machine: StateMachine) -> None:
-        assert config.is_voter, f"node {config.node_id} is no voter: it needs an Observer"
         super().__init__(config, lambda reports: RaftMember(config, state_machine, reports))

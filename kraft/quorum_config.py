@@ -1,6 +1,6 @@
 """The configuration of a member of the metadata quorum, and the interface of its state machine.
 
-Invariants: there are 1, 3 or 5 voters, and the list never changes; `initial_directories` is set only when a cluster is
+Invariants: a cluster begins with 1, 3 or 5 voters; `initial_directories` is set only when a cluster is
 formed, since a directory that lost its journal must not vote (see kraft/voter_directories.py).
 """
 
@@ -36,9 +36,10 @@ class PeerTls:
 
 @dataclass(frozen=True, slots=True)
 class QuorumConfig:
-    """The configuration of one member. A node that is not in `voters` is an observer: it never votes or appends.
+    """The configuration of one member.
 
-    `voters` maps node ids to the (host, port) of their peer listeners; `listen` is the address that this node binds;
+    `voters` maps node ids to the (host, port) of their peer listeners. They are the voters until the log names some
+    (kraft/voter_set.py), and from then on only first contacts. `listen` is the address that this node binds;
     `directory` holds only the journal, the term and vote, the snapshot and a lock.
     """
 
@@ -52,6 +53,10 @@ class QuorumConfig:
     """The directory id of every voter, only while `--format` forms a new cluster. A voter that lost its journal would
     vote with it, and the cluster could lose committed metadata (S16)."""
     tls: PeerTls | None = None
+    advertised: tuple[str, int] | None = None
+    """Where other nodes reach this one, if that is neither its entry in `voters` nor `listen`."""
+    may_vote: bool = True
+    """Whether the leader may make this node a voter."""
 
     election_timeout_min_s: float = 0.4
     """Also how long a voter ignores candidates after contact with a leader."""
@@ -85,5 +90,6 @@ class QuorumConfig:
             raise ValueError("initial_directories must name the directory of every voter, and of no other node")
 
     @property
-    def is_voter(self) -> bool:
-        return self.node_id in self.voters
+    def address(self) -> tuple[str, int]:
+        """Where other nodes reach this one."""
+        return self.advertised or self.voters.get(self.node_id, self.listen)

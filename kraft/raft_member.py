@@ -1,24 +1,35 @@
-"""A voter on the quorum's thread: the core, its transport, and the timer that ticks the core.
+"""A node's member of the quorum, on the quorum's thread: the core, its transport, and the timer that ticks the core.
 
 The core ticks once after a burst of messages, connections and proposals, at its next deadline, and at least every
-`IDLE_TICK_S`. A leader without other voters has no deadline, and ticks every `ALONE_TICK_S`.
+`IDLE_TICK_S`. An observer and a leader without other voters have fewer deadlines, and may rest for `ALONE_TICK_S`.
 
 Invariants: only `_tick` ticks the core; one wake-up of the node's loop delivers all results of a tick; after a failure
 the core does not tick.
 """
 
 import asyncio
-from collections.abc import Callable
+import math
+from dataclasses import replace
+from pathlib import Path
 from typing import Final
+from uuid import UUID
 
+from msgspec import structs
+
+from kraft import generations
 from kraft.core import Core
-from kraft.errors import QuorumError
-from kraft.log_server import LogServer
+from kraft.core_status import status_of
+from kraft.errors import OlderCopyError, OtherHistoryError
+from kraft.fetching.log_follower import LogFollower
+from kraft.fetching.log_server import LogServer
+from kraft.formation import finish_setting_aside
 from kraft.peers.frames import Channel
 from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.status import QuorumStatus, RoleChange
 from kraft.threaded_quorum import MemberReports
+from kraft.voter_changes import Outcome
+from wire.errors import ErrorCode, RefusedError
 
 IDLE_TICK_S: Final = 0.2
 """The longest time without a tick. The core's deadlines have their own timer."""
@@ -40,7 +51,12 @@ class RaftMember:
         self._timer: asyncio.TimerHandle | None = None
         self._status_seen: tuple[int | None, ...] = ()
         self._status_at_s = 0.0
+        self._quorum_seen: tuple[object, ...] = ()
+        self._follower: LogFollower | None = None
+        self._has_had_leader = False
+        finish_setting_aside(Path(config.directory))
         self.transport = PeerTransport(config, wake=self.wake)
+        self.transport.on_later_generation = self._yield_to
         self.core = Core(
             config,
             state_machine,
@@ -62,7 +78,8 @@ class RaftMember:
 
     @property
     def leader_id(self) -> int | None:
-        return self.core.leader_id
+        follower = self._follower
+        return self.core.leader_id if follower is None else follower.leader_id
 
     @property
     def foreign_leader_id(self) -> int | None:
@@ -70,7 +87,8 @@ class RaftMember:
 
     @property
     def term(self) -> int:
-        return self.core.term
+        follower = self._follower
+        return self.core.term if follower is None else follower.term
 
     @property
     def last_applied(self) -> int:
@@ -78,11 +96,14 @@ class RaftMember:
 
     async def start(self) -> None:
         """Listen, dial and start to tick; raises OSError if the address can't be bound."""
+        self._share_quorum()
         try:
             await self.transport.start()
         except BaseException:
             self.core.close()
             raise
+        if LogFollower.is_needed(self.core):
+            self._follower = LogFollower(self.core, self.transport, self._reports, self.wake)
         self._tick()
 
     async def stop(self) -> None:
@@ -91,6 +112,8 @@ class RaftMember:
         if self._timer is not None:
             self._timer.cancel()
         self._log_server.close()
+        if self._follower is not None:
+            self._follower.task.cancel()
         try:
             self.core.close()
         finally:
@@ -102,28 +125,107 @@ class RaftMember:
             self._is_tick_due = True
             self._loop.call_soon(self._tick)
 
-    def propose(self, command: bytes, outcome: Callable[[object, QuorumError | None], None]) -> None:
+    def propose(self, command: bytes, outcome: Outcome) -> None:
         self.core.propose(command, outcome)
         self.wake()
 
-    def barrier(self, outcome: Callable[[object, QuorumError | None], None]) -> None:
+    def barrier(self, outcome: Outcome) -> None:
         self.core.barrier(outcome)
         self.wake()
 
-    def skip(self, count: int, outcome: Callable[[object, QuorumError | None], None]) -> None:
+    def skip(self, count: int, outcome: Outcome) -> None:
         self.core.skip(count, outcome)
         self.wake()
 
+    def change_voter(self, node_id: int, is_voter: bool, outcome: Outcome) -> None:  # noqa: FBT001 - called by position
+        self.core.change_voter(node_id, is_voter, outcome)
+        self.wake()
+
+    def log_voters(self, quorum_id: UUID, outcome: Outcome) -> None:
+        self.core.log_voters(quorum_id)
+        self.wake()
+        outcome(None, None)
+
+    def resign(self, outcome: Outcome) -> None:
+        self.core.settle(outcome, self.core.resign(), None)
+        self.wake()
+
+    def standing(self, outcome: Outcome) -> None:
+        standing = structs.replace(
+            generations.standing_of(self.core),
+            leader_id=self.leader_id,
+            term=self.term,
+            linked=tuple(sorted(self.transport.connected_ids())),
+            has_tried_all=self.transport.has_tried_all,
+        )
+        outcome(standing, None)
+
+    def whole_log(self, outcome: Outcome) -> None:
+        outcome(generations.whole_log_of(self.core), None)
+
+    def begin_generation(self, index: int, term: int, state: bytes, quorum_id: UUID, outcome: Outcome) -> None:
+        if self.leader_id is not None or self._is_stopped:
+            raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, "nothing was changed: the quorum has a leader again")
+        try:
+            generation = generations.begin_generation(
+                self.core, index=index, term=term, state=state, quorum_id=quorum_id
+            )
+        except OSError as error:
+            self._give_up(error)
+            return
+        self._is_stopped = True
+        self.core.halt()
+        outcome(generation, None)
+
     def status(self) -> QuorumStatus:
-        return self.core.status()
+        status = status_of(self.core)
+        return replace(status, term=self.term, leader_id=self.leader_id, refused_links=self.transport.conflicts())
+
+    def _yield_to(self, node_id: int, generation: int) -> None:
+        if not self._is_stopped:
+            reason = f"node {node_id} is of the quorum's generation {generation}, which a recovery has begun"
+            self._give_up(OtherHistoryError(reason, gives_up_journal=True, generation=generation))
+
+    def _give_up(self, error: Exception) -> None:
+        self._is_stopped = True
+        self.core.halt()
+        self._reports.failed(error)
+
+    def _share_quorum(self) -> None:
+        """Give the transport what has changed in the core."""
+        core, has_leader = self.core, self.leader_id is not None
+        seen = core.lineage, core.voters, core.voter_sets.applied, has_leader
+        if seen != self._quorum_seen:
+            self._quorum_seen = seen
+            applied = core.voter_sets.applied
+            self.transport.set_quorum(core.lineage, latest=core.voters, applied=applied, has_leader=has_leader)
+            self._status_at_s = -math.inf
+
+    def _check_only_voter(self) -> None:
+        """Fail if a peer knows later voters. No change passes without the only voter, so its log is an older copy."""
+        own = self.core.voters
+        for hello in filter(None, map(self.transport.hello_of, self.transport.connected_ids())):
+            later = hello.logged_voters
+            if later is not None and later.index > own.index and later.members.keys() != own.members.keys():
+                self._give_up(OlderCopyError(hello.node_id, later.members))
 
     def _tick(self) -> None:
         self._is_tick_due = False
         if self._is_stopped or self.core.failure is not None:
             return
-        self.core.hasten_first_election()
-        if self.core.tick():
+        core = self.core
+        if self._follower is not None and not LogFollower.is_needed(core):
+            self._follower.task.cancel()
+            self._follower = None
+        if not core.others and core.has_committed_directory:
+            self._check_only_voter()
+        # A quorum that has lost its majority may have been recovered without this voter.
+        core.may_campaign = not core.others or core.term == 0 or self._has_had_leader or self.transport.has_tried_all
+        core.hasten_first_election()
+        if core.tick():
             self.wake()
+        self._has_had_leader = self._has_had_leader or core.leader_id is not None
+        self._share_quorum()
         self._report_status()
         self._reports.flush()
         self._set_timer()
@@ -131,9 +233,9 @@ class RaftMember:
     def _set_timer(self) -> None:
         """Set the timer to the core's next deadline, unless it is set to an earlier time."""
         deadline_s = self.core.next_heartbeat_at if self.core.is_leader else self.core.campaign_at
-        pause_s = min(max(deadline_s - self.core.now(), SHORTEST_PAUSE_S), IDLE_TICK_S)
-        if self.core.is_leader and not self.core.others and self._status_seen == self._status_now():
-            pause_s = ALONE_TICK_S
+        is_quiet = not (self.core.is_voter and self.core.others) and self._status_seen == self._status_now()
+        longest_s = ALONE_TICK_S if is_quiet and not self.core.has_voter_request else IDLE_TICK_S
+        pause_s = min(max(deadline_s - self.core.now(), SHORTEST_PAUSE_S), longest_s)
         self._due_at_s = self._loop.time() + pause_s
         if self._timer is not None:
             if self._timer.when() <= self._due_at_s + 0.001:
@@ -156,7 +258,7 @@ class RaftMember:
         age_s = self._loop.time() - self._status_at_s
         if age_s >= (STATUS_UNCHANGED_S if seen == self._status_seen else STATUS_CHANGED_S):
             self._status_seen, self._status_at_s = seen, self._loop.time()
-            self._reports.status_changed(self.core.status())
+            self._reports.status_changed(self.status())
 
     def _applied(self, index: int) -> None:
         self._log_server.applied()
@@ -164,5 +266,5 @@ class RaftMember:
 
     def _role_changed(self, change: RoleChange) -> None:
         self._log_server.role_changed()
-        self._reports.status_changed(self.core.status())
+        self._reports.status_changed(self.status())
         self._reports.role_changed(change)

@@ -1,4 +1,4 @@
-"""The Raft messages between voters, as typed dicts.
+"""The Raft messages between nodes, as typed dicts.
 
 The peer transport decodes a frame to `RaftMessage`, which checks the types, and calls `lacks_keys`. So the core gets
 only valid messages. pysyncobj's messages for pickled and forwarded commands do not exist here.
@@ -7,6 +7,8 @@ only valid messages. pysyncobj's messages for pickled and forwarded commands do 
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 import msgspec
+
+from kraft.voter_set import Lineage
 
 Index = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 Entry = tuple[Annotated[bytes, msgspec.Meta(min_length=1)], Index, Index]
@@ -25,9 +27,11 @@ class RaftMessage(TypedDict):
         "response_vote",
         "pre_vote",
         "response_pre_vote",
+        "resigned",
     ]
     term: Index
     directory: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+    lineage: NotRequired[Lineage]  # left out by a node with an empty log, and by older releases
     # append_entries; `digest` and `last_log_index`, which older releases lack, are for kraft/histories.py
     commit_index: NotRequired[Index]
     prev_log_index: NotRequired[Index]
@@ -54,6 +58,8 @@ class RaftMessage(TypedDict):
     # have the responder's `commit_index` and `last_log_term`
     campaign_term: NotRequired[Index]
     granted: NotRequired[bool]
+    # resigned: the leader of `term` has stepped down, and this voter is to campaign at once
+    successor: NotRequired[Index]
 
 
 REQUIRED_KEYS: Final[dict[str, frozenset[str]]] = {
@@ -65,6 +71,7 @@ REQUIRED_KEYS: Final[dict[str, frozenset[str]]] = {
     "response_vote": frozenset(),
     "pre_vote": frozenset({"last_log_index", "last_log_term"}),
     "response_pre_vote": frozenset({"campaign_term", "granted"}),
+    "resigned": frozenset({"successor"}),
 }
 
 

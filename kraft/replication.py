@@ -6,22 +6,27 @@ Invariants
 - A leader counts an answer only in its own term, and only from the sender's committed directory.
 - A snapshot never replaces a log that already has its last entry.
 - A follower takes nothing from a leader of another history (S22).
+- V5: observers get committed entries only. A voter that got its own removal before that is committed would stop
+  campaigning, although it may be the only one that can win.
 """
 
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable
 from typing import Any
 from uuid import UUID
 
 from kraft.disk import Disk
-from kraft.elections import Elections
+from kraft.elections import OBSERVER_HEARTBEAT_S, Elections
 from kraft.histories import ForeignVoters, contradicts, digest_up_to
+from kraft.journal import Entry
 from kraft.log_matching import Match, are_contiguous, match_entries
 from kraft.pinned_syncobj import LEADER
 from kraft.raft_messages import RaftMessage
 from kraft.replication_progress import Mode, OutgoingSnapshot, ReplicationProgress
 from kraft.snapshot import IncomingSnapshot, Snapshot, decode_snapshot, read_snapshot_file, store_snapshot
 from kraft.voter_directories import Newcomers
+from kraft.voter_set import Peer, VoterSets
 from kraft.voters import Voter
 
 PROBE_BYTES = 64 * 1024
@@ -31,9 +36,13 @@ logger = logging.getLogger(__name__)
 
 
 class Replication(Elections):
-    """A subclass sets `disk` and `restore` too."""
+    """A subclass sets `disk`, `voter_sets`, `directories`, `peer` and `restore` too."""
 
     disk: Disk
+    peer: Callable[[int], Peer | None]
+    voter_sets: VoterSets
+    directories: dict[int, UUID]
+    """The committed directory of each configured voter, as applied."""
     restore: Callable[[Snapshot], None]
 
     def __init__(self, *arguments: Any) -> None:
@@ -48,6 +57,19 @@ class Replication(Elections):
         self._incoming: IncomingSnapshot | None = None
         self._outgoing: OutgoingSnapshot | None = None
 
+    def follow_voters(self, entries: Iterable[Entry] = ()) -> None:
+        """Use the journal's last set of voters, after it got these entries, lost some, or applied a set."""
+        self.voter_sets.follow(self.journal, entries, applied_index=self.applied)
+        if (voters := self.voter_sets.latest) is self.voters:
+            return
+        self.others = {Voter(node_id) for node_id in voters.members if node_id != self.config.node_id}
+        self.voters = voters
+        if self.state == LEADER:
+            for voter in self.others:
+                self.last_response_at.setdefault(voter, -math.inf)
+                self.count_match(voter)
+            self.next_heartbeat_at = -math.inf
+
     # Follower
 
     def on_append_entries(self, voter: Voter, message: RaftMessage) -> None:
@@ -61,6 +83,8 @@ class Replication(Elections):
         if not self._follows(voter, message):
             return
         result = match_entries(self.journal, self.committed, prev_index, message["prev_log_term"], entries)
+        if entries:
+            self.follow_voters(entries)
         if isinstance(result, Match):
             self._commit(min(message["commit_index"], result.match_index))
             self._acknowledge(voter, result.match_index)
@@ -68,12 +92,14 @@ class Replication(Elections):
             self._answer(voter, next_index=result.agreed_at_most + 1, rejected=prev_index, hint_term=result.term)
 
     def _follows(self, voter: Voter, message: RaftMessage) -> bool:
-        """Accept the sender as the leader, unless it is of another history or the second leader of its term."""
+        """Accept the sender as the leader, unless it is of another history, has resigned, or is its term's second."""
         if contradicts(message, self.journal, self.committed):
             if self.foreign.add(voter.id, self.now()):
                 logger.error("leader ignored: the metadata of node %d is of another history", voter.id)
             if self.leader == voter:
                 self.leader = None
+            return False
+        if self.has_resigned(message["term"]):
             return False
         if message["term"] == self.current_term and self.leader not in (None, voter):
             # Only a voter whose directory was put back can vote twice. A new term ends both leaderships.
@@ -144,6 +170,7 @@ class Replication(Elections):
         store_snapshot(self.disk, content)
         self.restore(snapshot)
         self.journal.align(snapshot.index, snapshot.term)
+        self.follow_voters()
         return True
 
     # Leader
@@ -152,15 +179,46 @@ class Replication(Elections):
         """Start to probe every voter, and sync the no-op of the new term before the library counts it."""
         self.newcomers = Newcomers()
         next_index = self.journal.last_index + 1
-        self.progress = {voter: ReplicationProgress(None, next_index) for voter in self.others}
+        self.progress = {voter: ReplicationProgress(None, next_index) for voter in self._followers()}
         self.become_leader()
         self.journal.sync()
+
+    def _followers(self) -> set[Voter]:
+        """The other voters, and the connected observers once the voters are in the log.
+
+        An observer that has voters in its log before this leader does must learn that its history is another one (S22).
+        """
+        if self.voter_sets.applied.is_logged:
+            return self.others | self.connected
+        peers = ((node, self.peer(node.id)) for node in self.connected - self.others)
+        return self.others | {node for node, peer in peers if peer is not None and peer.has_logged_voters}
+
+    def _progress_of(self, node: Voter) -> ReplicationProgress:
+        if node not in self.progress:
+            self.progress[node] = ReplicationProgress(None, self.journal.last_index + 1)
+        return self.progress[node]
+
+    def resign(self) -> bool:
+        """Hand the leadership to the voter with the longest log; False if this node has none to hand over."""
+        if self.state != LEADER or not self.voter_sets.applied.is_logged:
+            return False
+        since = self.now() - self.config.election_timeout_min_s
+        able = [one for one in self.others & self.connected if self.counted_match[one]]
+        if not able:
+            return False
+        self.replicate()
+        self.step_down(
+            max(able, key=lambda one: (self.last_response_at[one] > since, self.counted_match[one], -one.id))
+        )
+        return True
 
     def on_connected(self, voter: Voter) -> None:
         """Probe a voter again: messages on its last connection may be lost."""
         self.foreign.remove(voter.id)
         if voter in self.progress:
             self.progress[voter].probe()
+        if not self.others:
+            self.next_heartbeat_at = -math.inf  # a leader without followers has no timer for them
         self.replicate_soon = True
 
     def on_next_node_idx(self, voter: Voter, message: RaftMessage) -> None:
@@ -189,16 +247,16 @@ class Replication(Elections):
         """The sender's progress, or None if this node does not lead the answer's term."""
         if message["term"] > self.current_term:
             self.adopt_term(message["term"])
-        if self.state != LEADER or message["term"] != self.current_term:
+        if self.state != LEADER or message["term"] != self.current_term or voter not in self.progress:
             return None
-        self.last_response_at[voter] = self.now()
         progress = self.progress[voter]
         if progress.directory is None:
             progress.directory = message["directory"]
         elif progress.directory != message["directory"]:
             progress = ReplicationProgress(message["directory"], self.journal.last_index + 1)
             self.progress[voter] = progress
-        if self.is_from_committed_directory(voter, message):
+        self.last_response_at[voter] = progress.answered_at = self.now()
+        if voter not in self.others or self.is_from_committed_directory(voter, message):
             self.newcomers.remove(voter.id)
         else:
             self.newcomers.add(voter.id, UUID(bytes=message["directory"]), last_index=self.journal.last_index)
@@ -206,15 +264,27 @@ class Replication(Elections):
 
     def count_match(self, voter: Voter) -> None:
         """Count the voter's match index for the commit index if it has its committed directory."""
-        progress = self.progress[voter]
-        counts = progress.directory is not None and self._committed_directories.get(voter.id) == progress.directory
-        self.counted_match[voter] = progress.match_index if counts else 0
+        progress = self._progress_of(voter)
+        self.counted_match[voter] = progress.match_index if self.voters.has(voter.id, progress.directory) else 0
+
+    def ask_all_followers(self) -> None:
+        """Send the next heartbeats at once, to observers too."""
+        self.next_heartbeat_at = -math.inf
+        for progress in self.progress.values():
+            progress.heartbeat_at = -math.inf
 
     def send_heartbeats(self) -> None:
-        """Send every follower a message, and repeat unanswered probes and snapshot chunks."""
-        self.next_heartbeat_at = self.now() + self.config.heartbeat_interval_s
-        for voter in self.others:
-            self._replicate(voter, self.progress[voter], is_heartbeat=True)
+        """Send every follower a message, observers less often, and repeat unanswered probes and snapshot chunks."""
+        now, followers = self.now(), self._followers()
+        if self.others:
+            self.next_heartbeat_at = now + self.config.heartbeat_interval_s
+        else:
+            self.next_heartbeat_at = now + OBSERVER_HEARTBEAT_S if followers else math.inf
+        for node in followers:
+            progress = self._progress_of(node)
+            if node in self.others or now >= progress.heartbeat_at + OBSERVER_HEARTBEAT_S:
+                progress.heartbeat_at = now
+                self._replicate(node, progress, is_heartbeat=True)
         if all(progress.mode is not Mode.SNAPSHOT for progress in self.progress.values()):
             self._outgoing = None
 
@@ -225,8 +295,11 @@ class Replication(Elections):
             return
         self._replicated_through = through
         self.replicate_soon = False
-        for voter in self.others:
-            self._replicate(voter, self.progress[voter], is_heartbeat=False)
+        for node in self._followers():
+            self._replicate(node, self._progress_of(node), is_heartbeat=False)
+
+    def _last_index_for(self, node: Voter) -> int:
+        return self.journal.last_index if node in self.others else self.committed
 
     def _replicate(self, voter: Voter, progress: ReplicationProgress, *, is_heartbeat: bool) -> None:
         if voter not in self.connected:
@@ -243,7 +316,7 @@ class Replication(Elections):
 
     def _send_ahead(self, voter: Voter, progress: ReplicationProgress, *, is_heartbeat: bool) -> None:
         has_sent = False
-        while progress.next_index <= self.journal.last_index and progress.window_is_open:
+        while progress.next_index <= self._last_index_for(voter) and progress.window_is_open:
             if not self._send_entries(voter, progress, self.config.append_bytes_max):
                 progress.probe()
                 return
@@ -254,6 +327,7 @@ class Replication(Elections):
     def _send_entries(self, voter: Voter, progress: ReplicationProgress, max_bytes: int) -> bool:
         prev_index = progress.next_index - 1
         entries = self.journal.entries_from(progress.next_index, max_bytes=max_bytes) if max_bytes else []
+        del entries[max(0, self._last_index_for(voter) - prev_index) :]
         message = {
             "type": "append_entries",
             "term": self.current_term,

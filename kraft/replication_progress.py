@@ -8,6 +8,7 @@ counts.
 Pure: no disk, no clock, no network.
 """
 
+import math
 from collections import deque
 from dataclasses import dataclass
 from enum import Enum
@@ -46,6 +47,8 @@ class ReplicationProgress:
         self.is_probed = False
         self.snapshot: OutgoingSnapshot | None = None
         self.sent_commit_index = 0
+        self.answered_at = self.heartbeat_at = -math.inf
+        """The times of the follower's last answer and of the last heartbeat to it."""
         self._in_flight: deque[tuple[int, int]] = deque()
         self._in_flight_bytes = 0
         self._denials = 0

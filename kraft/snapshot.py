@@ -14,27 +14,40 @@ import msgspec
 
 from kraft.disk import Disk, write_atomically
 from kraft.errors import DamagedError
+from kraft.voter_set import VoterSet
 
 FILE_NAME = "snapshot"
 _HEADER = struct.Struct("<8sQI")
 """Magic, bytes of the body, CRC32C of the body."""
 _MAGIC = b"KRFTSNP1"
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(tuple[int, int, dict[int, bytes], bytes])
+
+
+class _Body(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    index: int
+    term: int
+    directories: dict[int, bytes]
+    state: bytes
+    voters: VoterSet | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A snapshot after entry `index`: the state machine's `state` and each voter's committed directory id."""
+    """A snapshot after entry `index`: the state machine's `state`, and the `voters` if the log has them.
+
+    Before that it has the committed directory id of each configured voter.
+    """
 
     index: int
     term: int
     directories: Mapping[int, UUID]
     state: bytes
+    voters: VoterSet | None = None
 
     def encode(self) -> bytes:
         directories = {node_id: directory.bytes for node_id, directory in sorted(self.directories.items())}
-        body = _encoder.encode((self.index, self.term, directories, self.state))
+        fields = (self.index, self.term, directories, self.state)  # older releases read exactly these four
+        body = _encoder.encode(fields if self.voters is None else (*fields, self.voters))
         return _HEADER.pack(_MAGIC, len(body), crc32c.crc32c(body)) + body
 
 
@@ -46,8 +59,9 @@ def decode_snapshot(data: bytes) -> Snapshot | None:
     body = memoryview(data)[_HEADER.size :]
     if magic != _MAGIC or len(body) != body_bytes or crc32c.crc32c(body) != checksum:
         return None
-    index, term, directories, state = _decoder.decode(body)
-    return Snapshot(index, term, {node_id: UUID(bytes=directory) for node_id, directory in directories.items()}, state)
+    found = msgspec.msgpack.decode(body, type=_Body)
+    directories = {node_id: UUID(bytes=directory) for node_id, directory in found.directories.items()}
+    return Snapshot(found.index, found.term, directories, found.state, found.voters)
 
 
 def load_snapshot(disk: Disk) -> Snapshot | None:

@@ -1,6 +1,7 @@
 """The status of a quorum member, as immutable values that any thread may read."""
 
 from dataclasses import dataclass, field
+from uuid import UUID
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,15 +20,29 @@ class RoleChange:
 
 @dataclass(frozen=True, slots=True)
 class VoterStatus:
-    """One voter. `match_index`, `lag` and `last_heard_ms` are None unless this node leads or is that voter."""
+    """One voter. `match_index`, `lag` and `silent_ms` are None unless this node leads or is that voter."""
 
     node_id: int
     host: str
     port: int
     match_index: int | None
     lag: int | None
-    last_heard_ms: int | None
+    silent_ms: int | None
     directory_ok: bool
+    directory_id: UUID | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ObserverStatus:
+    """A node without a vote that answers the leader."""
+
+    node_id: int
+    match_index: int
+    lag: int
+    """The committed entries that it lacks."""
+    silent_ms: int
+    directory_id: UUID
+    may_vote: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,3 +58,15 @@ class QuorumStatus:
     log_end_index: int
     snapshot_index: int
     voters: tuple[VoterStatus, ...]
+    observers: tuple[ObserverStatus, ...] = ()
+    """Known to the leader only, and only once the voters are in the log."""
+    are_voters_logged: bool = False
+    generation: int = 0
+    directory_id: UUID | None = None
+    """Of this node's journal."""
+    refused_links: tuple[str, ...] = ()
+    """Why this node has lately refused links to nodes that claim to be of its cluster."""
+
+    @property
+    def voter_ids(self) -> list[int]:
+        return [voter.node_id for voter in self.voters]

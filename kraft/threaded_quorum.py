@@ -1,7 +1,7 @@
 """Runs a quorum member on its own thread, for callers on the node's loop.
 
 It owns the thread and its loop, a call queue in each direction, the open futures and the timeouts. The node's loop
-reads the member's integers (`RaftMember`, `ObserverMember`) and reaches everything else through the queue.
+reads the member's integers (`RaftMember`) and reaches everything else through the queue.
 
 Invariants: futures are used on the node's loop only. Every call ends within its timeout, whatever the member does. When
 the member fails or stops, all open futures end in OutcomeUnknown. The thread is a daemon and does not keep the process
@@ -14,10 +14,12 @@ import itertools
 import threading
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
+from uuid import UUID
 
 import structlog
 
-from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable, QuorumError
+from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
+from kraft.generations import Standing, WholeLog
 from kraft.loop_call_queue import LoopCallQueue, settle
 from kraft.peers.frames import Channel, Outcome
 from kraft.peers.requests import Reply, SentRequest
@@ -29,13 +31,15 @@ from wire.errors import ErrorCode, RefusedError
 MAX_OPEN_PROPOSALS: Final = 16_384
 SKIPPED_AT_ONCE: Final = 2_000
 STOP_TIMEOUT_S: Final = 10.0
+CALL_TIMEOUT_S: Final = 10.0
 
 _log = structlog.get_logger("kraft.quorum")
 
 
 class Member(Protocol):
     """A quorum member. Any thread may read its integers and flags and `transport.connected_ids()`; everything else is
-    called on the quorum's thread.
+    called on the quorum's thread. For each call of `ThreadedQuorum` it has a method of that name, which takes a
+    callback for the outcome as its last argument.
     """
 
     @property
@@ -54,9 +58,6 @@ class Member(Protocol):
     def transport(self) -> PeerTransport: ...
     async def start(self) -> None: ...
     async def stop(self) -> None: ...
-    def propose(self, command: bytes, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
-    def barrier(self, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
-    def skip(self, count: int, outcome: Callable[[object, QuorumError | None], None]) -> None: ...
     def status(self) -> QuorumStatus: ...
 
 
@@ -226,10 +227,39 @@ class ThreadedQuorum:
         for done in range(0, count, SKIPPED_AT_ONCE):
             await self._submit("skip", min(SKIPPED_AT_ONCE, count - done), timeout_s=timeout_s)
 
-    async def _submit(self, method: str, *arguments: bytes | int, timeout_s: float) -> object:
-        member = self._member
-        if member is None or not self.is_leader:
+    async def change_voter(self, node_id: int, *, is_voter: bool, timeout_s: float) -> int:
+        index: int = await self._submit("change_voter", node_id, is_voter, timeout_s=timeout_s)
+        return index
+
+    async def log_voters(self, quorum_id: UUID) -> None:
+        await self._submit("log_voters", quorum_id, timeout_s=CALL_TIMEOUT_S)
+
+    async def resign(self) -> bool:
+        has_resigned: bool = self.is_leader and await self._call("resign", timeout_s=CALL_TIMEOUT_S)
+        return has_resigned
+
+    async def standing(self) -> Standing:
+        standing: Standing = await self._call("standing", timeout_s=CALL_TIMEOUT_S)
+        return standing
+
+    async def whole_log(self) -> WholeLog:
+        log: WholeLog = await self._call("whole_log", timeout_s=CALL_TIMEOUT_S)
+        return log
+
+    async def begin_generation(self, *, index: int, term: int, state: bytes, quorum_id: UUID) -> int:
+        generation: int = await self._call("begin_generation", index, term, state, quorum_id, timeout_s=CALL_TIMEOUT_S)
+        return generation
+
+    async def _submit(self, method: str, *arguments: object, timeout_s: float) -> Any:
+        """Call a method of the member that only a leader can carry out."""
+        if not self.is_leader:
             raise NotLeader(self.leader_id)
+        return await self._call(method, *arguments, timeout_s=timeout_s)
+
+    async def _call(self, method: str, *arguments: object, timeout_s: float) -> Any:
+        member = self._member
+        if member is None or not self._is_open:
+            raise OutcomeUnknown("this node's quorum member is not running")
         if len(self._open) >= MAX_OPEN_PROPOSALS:
             refusal = f"{MAX_OPEN_PROPOSALS} metadata commands are open on this node: wait for their answers"
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, refusal)
@@ -339,7 +369,7 @@ class ThreadedQuorum:
     # -- on the quorum's thread ---------------------------------------------------------------------------------
 
     def _call_member(
-        self, method: Callable[..., None], arguments: tuple[bytes | int, ...], future: "asyncio.Future[object]"
+        self, method: Callable[..., None], arguments: tuple[object, ...], future: "asyncio.Future[object]"
     ) -> None:
         if future.done():
             return

@@ -8,6 +8,8 @@ the new directory, the leader proposes the new id.
 This is safe: the new directory does not count for the commit of that change, and the voter votes only after it has the
 change in its log. That log is ahead of every candidate that the lost vote could have elected.
 
+Once the voters are in the log (voter_set.py), their set has the directories, and voter_changes.py admits a new one.
+
 Pure: no disk, no clock, no network.
 """
 
@@ -78,6 +80,11 @@ class Newcomers:
     def remove(self, node_id: int) -> None:
         """Remove a voter that uses its committed directory."""
         self._waiting.pop(node_id, None)
+
+    def has_caught_up(self, node_id: int, *, match_index: int) -> bool:
+        """Whether this voter has a new directory that can be admitted."""
+        waiting = self._waiting.get(node_id)
+        return waiting is not None and match_index >= waiting.caught_up_at
 
     def next_change(self, node_id: int, *, match_index: int, committed: UUID | None) -> VoterDirectoryChanged | None:
         """The change to propose if the voter has caught up; returned only once."""

@@ -126,6 +126,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     queues: QueueTroubles | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
+    disk_percent: bounds.CountField | UnsetType = UNSET
+    """How much of its fullest disk is used; left out before metadata version 4."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -149,6 +151,8 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
+    keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
+    """What the cluster moves by itself or waits for, and why (`keeper.py`); left out if there is nothing."""
 
 
 NO_TROUBLES: Final = ClusterTroubles()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from metadata import topic_configs
 from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION
@@ -36,6 +36,12 @@ NO_JAVA: Final = "It chooses a part of Java."
 NO_TUNING: Final = "Coordinators and the cleaner have no such buffer or interval."
 FOLLOWER_RATE: Final = "follower.replication.throttled.rate"
 CLEANER_RATE: Final = "log.cleaner.io.max.bytes.per.second"
+WANTED_VOTERS: Final = "controller.quorum.wanted.voters"
+REPLICA_MOVES: Final = "auto.replica.moves"
+LOST_AFTER: Final = "broker.lost.after.ms"
+DISK_PERCENT_MAX: Final = "auto.replica.moves.max.disk.percent"
+AUTOMATIC_BYTES_PER_S: Final = 50_000_000
+"""The throttle for moves that the cluster makes by itself, unless the operator has set one."""
 LEADER_RATE: Final = "leader.replication.throttled.rate"
 
 
@@ -104,6 +110,12 @@ def _without_feature(reason: str, kind: ConfigType, defaults: Mapping[str, str])
         yield DynamicSetting(config, None, is_of_one_broker=True, metadata_version=OPERATIONS_METADATA_VERSION)
 
 
+def _of_keeping(name: str, kind: ConfigType, default: str, documentation: str, **allowed: Any) -> DynamicSetting:
+    """A setting of `keeping.py`; an empty default depends on how the cluster began."""
+    config = TopicConfig(name=name, type=kind, default=default, broker_key=name, documentation=documentation, **allowed)
+    return DynamicSetting(config, None, is_of_one_broker=False, metadata_version=OPERATIONS_METADATA_VERSION)
+
+
 def _topic_default(config: TopicConfig) -> DynamicSetting:
     version = OPERATIONS_METADATA_VERSION if config.name in OF_ELECTIONS else FIRST_METADATA_VERSION
     return DynamicSetting(
@@ -125,6 +137,18 @@ _ALL: Final = (
     _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Connections from one address."),
     _limit("producer.id.expiration.ms", 86_400_000, (1000, MAX_INT32),
            "A partition forgets an idempotent producer that has not written for this long while the node ran."),
+    _of_keeping(WANTED_VOTERS, ConfigType.STRING, "",
+                "How many voters the cluster keeps by itself: 1, 3 or 5; with 0 they change only on request.",
+                choices=("0", "1", "3", "5")),
+    _of_keeping(REPLICA_MOVES, ConfigType.STRING, "",
+                "`repair`: the cluster restores the replicas of lost brokers, and adds those of growing topics. "
+                "`balance`: it also fills new brokers. `off`: it moves none.", choices=("off", "repair", "balance")),
+    _of_keeping(LOST_AFTER, ConfigType.LONG, "900000",
+                "A broker that is down for this long counts as lost, and others take over its replicas and its vote.",
+                minimum=1000),
+    _of_keeping(DISK_PERCENT_MAX, ConfigType.INT, "80",
+                "The cluster copies no replica by itself to a broker with a disk that is fuller than this.",
+                minimum=0, maximum=100),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),
     _ignored("background.threads", 10, THREADS),
@@ -240,4 +264,14 @@ def throttle_bytes_per_s(image: Image, broker_id: int) -> int | None:
     own = image.broker_configs.get(broker_id, {}).get(FOLLOWER_RATE)
     rate = image.broker_configs.get(CLUSTER_WIDE, {}).get(FOLLOWER_RATE) if own is None else own
     limits = [limit for limit in (image.replication_throttle_bytes_per_s, rate) if limit is not None]
+    if not limits and _receives_automatic_move(image, broker_id):
+        return AUTOMATIC_BYTES_PER_S
     return min(map(int, limits), default=None)
+
+
+def _receives_automatic_move(image: Image, broker_id: int) -> bool:
+    return any(
+        broker_id in topic.partitions[index].adding_replicas
+        for topic in image.topics.values()
+        for index in topic.automatic_moves or ()
+    )

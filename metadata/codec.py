@@ -56,6 +56,7 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     timelines: Timelines | UnsetType = UNSET
     quorum_id: UUID | UnsetType = UNSET
     remote: RemoteState | UnsetType = UNSET
+    first_voters_count: bounds.CountField | UnsetType = UNSET
     """These are left out before metadata version 4."""
 
 
@@ -142,6 +143,7 @@ def encode_snapshot(image: Image) -> bytes:
             timelines=image.timelines or UNSET,
             quorum_id=image.quorum_id or UNSET,
             remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
+            first_voters_count=image.first_voters_count or UNSET,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -177,6 +179,7 @@ def decode_snapshot(data: bytes) -> Image:
         timelines=() if parts.timelines is UNSET else parts.timelines,
         quorum_id=None if parts.quorum_id is UNSET else parts.quorum_id,
         remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
+        first_voters_count=parts.first_voters_count or 0,
     )
 
 

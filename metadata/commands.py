@@ -24,11 +24,13 @@ from metadata.image import (
     OPERATIONS_METADATA_VERSION,
     TRANSACTIONS_METADATA_VERSION,
     BrokerIds,
+    BrokerMark,
     CommandId,
     Configs,
     DirectoryIds,
     Endpoint,
     Listeners,
+    MoveCause,
 )
 from metadata.integers import MAX_INT32
 from metadata.remote.remote_changes import RemoteChange
@@ -111,6 +113,8 @@ class CreateTopic(_Command, frozen=True, kw_only=True):
     name: bounds.TopicNameField
     assignments: Assignments
     configs: Configs
+    grows: bool | UnsetType = UNSET
+    """Only from metadata version 4 on."""
 
 
 class DeleteTopic(_Command, frozen=True, kw_only=True):
@@ -182,13 +186,34 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
     """Change leaders, in-sync replicas and placements. Each change is applied or refused separately.
 
     `refused` holds the refusals that the controller made itself, for the answer. A given throttle becomes the cluster's
-    if any partition changes.
+    if any partition changes. `automatic`: the cluster itself starts or cancels these moves; from metadata version 4 on.
     """
 
     cause: Annotated[str, Meta(max_length=128)]
     changes: Annotated[tuple[PartitionChange, ...], Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND)]
     refused: Annotated[tuple[PartitionRefusal, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)] = ()
     replication_throttle_bytes_per_s: bounds.BytesPerSecondField | None = None
+    automatic: MoveCause | UnsetType = UNSET
+
+
+class MarkBroker(_Command, frozen=True, kw_only=True):
+    """Set a broker's mark, or remove it. Nothing changes if `expected` is given and the broker has another mark."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    broker_id: bounds.BrokerIdField
+    mark: BrokerMark | None
+    expected: BrokerMark | None = None
+
+
+class EndGrowth(_Command, frozen=True, kw_only=True):
+    """Take the mark off a growing topic. `minimum` becomes its `min.insync.replicas`, unless it has one.
+
+    Precondition: every partition has three replicas.
+    """
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    topic_id: UUID
+    minimum: Annotated[int, Meta(ge=1, le=MAX_INT32)] | None
 
 
 class AllocateProducerIds(_Command, frozen=True, kw_only=True):
@@ -231,13 +256,14 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     """Raise the cluster's metadata version. Precondition: it is `expected_version`; all brokers support `version`.
 
     `secret` becomes the cluster's secret (`AccessState`), unless it has one. The first version has none, and its nodes
-    refuse a command with this field.
+    refuse a command with this field. `first_voters_count` is given for a new cluster only (`Image`).
     """
 
     METADATA_VERSION: ClassVar[int] = 0
     expected_version: bounds.VersionField
     version: bounds.VersionField
     secret: SecretField | UnsetType = UNSET
+    first_voters_count: bounds.CountField | UnsetType = UNSET
 
     def __repr__(self) -> str:
         """Without the secret."""
@@ -346,6 +372,8 @@ Command: TypeAlias = (
     | SetAccessControl
     | SetTransactionVersion
     | BeginTimeline
+    | MarkBroker
+    | EndGrowth
     | Recover
 )
 

@@ -7,7 +7,7 @@ Invariants: `topic_ids` and `dotted_names` hold exactly the names of `topics`; e
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Annotated
+from typing import Annotated, Literal
 from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -33,6 +33,12 @@ EPOCH_STEP = 10**6
 BrokerIds = Annotated[tuple[bounds.BrokerIdField, ...], Meta(max_length=bounds.MAX_REPLICAS)]
 DirectoryIds = Annotated[tuple[UUID, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
 Configs = Annotated[Mapping[bounds.ConfigNameField, bounds.ConfigValueField], Meta(max_length=bounds.MAX_CONFIGS)]
+
+
+BrokerMark = Literal["new", "drained", "lost"]
+"""`new`: it joined a cluster that had topics, and has not got its share of their replicas. `drained`: an operator
+empties it. `lost`: a recovery of the quorum went on without it."""
+MoveCause = Literal["repair", "growth", "balance", "cancel"]
 
 
 class Endpoint(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -69,6 +75,8 @@ class Broker(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     lost_everything: bool = False
     """The broker lost all directories of an earlier registration, so none of its replicas is in sync or eligible."""
     metadata_version_max: bounds.VersionField = LATEST_METADATA_VERSION
+    mark: BrokerMark | UnsetType = UNSET
+    """From metadata version 4 on, and after a recovery."""
 
     @property
     def in_service(self) -> bool:
@@ -141,6 +149,10 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     That leader's log may be of another history than the other replicas' logs, with the same leader epochs (S6, S22).
     """
+    grows: bool | UnsetType = UNSET
+    """It was created with `default.replication.factor=-1`, and gets more replicas as the cluster grows."""
+    automatic_moves: Mapping[bounds.CountField, MoveCause] | UnsetType = UNSET
+    """By partition, why the cluster has begun its reassignment. Both fields are from metadata version 4 on."""
 
     def unclean_epoch(self, partition: int) -> int:
         """The partition's entry in `unclean_epochs`, or -1."""
@@ -202,6 +214,8 @@ class Image(Struct, frozen=True, kw_only=True):
     time. None before metadata version 4."""
     remote: RemoteState = NO_REMOTE_STATE
     """What the cluster's store has."""
+    first_voters_count: int = 0
+    """How many voters a cluster began with; 0 if it began with an older release (`keeping.py`)."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -227,6 +241,7 @@ class Image(Struct, frozen=True, kw_only=True):
         timelines: Timelines = (),
         quorum_id: UUID | None = None,
         remote: RemoteState = NO_REMOTE_STATE,
+        first_voters_count: int = 0,
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -248,6 +263,7 @@ class Image(Struct, frozen=True, kw_only=True):
             timelines=timelines,
             quorum_id=quorum_id,
             remote=remote,
+            first_voters_count=first_voters_count,
         )
 
     @property

@@ -121,6 +121,23 @@ class UnregisterBrokerRequest(_Request, frozen=True, kw_only=True):
     broker_id: bounds.SignedInt32Field
 
 
+class DrainBrokerRequest(_Request, frozen=True, kw_only=True):
+    """Mark a broker as drained: the cluster copies no replica to it by itself, and replaces it as a voter."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    broker_id: bounds.BrokerIdField
+
+
+class ChangeVoterRequest(_Request, frozen=True, kw_only=True):
+    """Make a node a voter of the quorum, or an observer. Safe to repeat."""
+
+    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    node_id: bounds.BrokerIdField
+    is_voter: bool
+    directory_id: UUID | None = None
+    """If given, the new voter must have a metadata or log directory with this id."""
+
+
 class SetMetadataVersionRequest(_Request, frozen=True, kw_only=True):
     """Allow the commands of a newer version, to complete a rolling upgrade."""
 
@@ -339,6 +356,7 @@ DecidedRequest: TypeAlias = (
     | AlterGroupConfigsRequest
     | CreatePartitionsRequest
     | UnregisterBrokerRequest
+    | DrainBrokerRequest
     | SetMetadataVersionRequest
     | LostReplicasRequest
     | AlterPartitionRequest
@@ -354,7 +372,7 @@ DecidedRequest: TypeAlias = (
     | SetTransactionVersionRequest
 )
 """The requests that `metadata.deciding.decisions` decides from the image alone."""
-AdminRequest: TypeAlias = DecidedRequest | RegistrationRequest | Heartbeat
+AdminRequest: TypeAlias = DecidedRequest | RegistrationRequest | Heartbeat | ChangeVoterRequest
 
 
 class Envelope(Struct, frozen=True, kw_only=True):

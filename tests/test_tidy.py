@@ -58,10 +58,9 @@ VAGUE_WORD = re.compile(rf"(?<![a-z])({'|'.join(VAGUE_WORDS)})(?![a-z]|(?<=\.tel
 VAGUE_WORDS_LEFT = {
     "api": 6,
     "cli": 2,
-    "kraft": 4,
+    "kraft": 2,
     "metadata": 1,
     "tests/broker": 1,
-    "tests/kraft": 1,
 }
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
 left in `cli`, `kraft` and `metadata` are names that are stored, sent or printed as headings."""

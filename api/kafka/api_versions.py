@@ -29,12 +29,11 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 METADATA_FEATURE: Final = "kraft.metadata.version"
 """The cluster's metadata version. Kafka's `metadata.version` has other levels, which its tools know by name."""
 TRANSACTION_FEATURE: Final = "transaction.version"
-GROUP_FEATURES: Final = {"group.version": 1, "share.version": 2}
-"""The kinds of groups. Metadata version 4 brings these levels, and no request changes them."""
+FIXED_FEATURES: Final = {"group.version": 1, "kraft.version": 1, "share.version": 2}
+"""The kinds of groups, and voters that change. Metadata version 4 brings these levels, and no request changes them."""
 SUPPORTED_FEATURES: Final = (
-    *(SupportedFeatureKey(name, 0, level) for name, level in GROUP_FEATURES.items()),
+    *(SupportedFeatureKey(name, 0, level) for name, level in FIXED_FEATURES.items()),
     SupportedFeatureKey(METADATA_FEATURE, FIRST_METADATA_VERSION, LATEST_METADATA_VERSION),
-    SupportedFeatureKey("kraft.version", 0, 0),
     SupportedFeatureKey(TRANSACTION_FEATURE, 0, LATEST_TRANSACTION_VERSION),
 )
 WHO_SINCE: Final = 3
@@ -57,7 +56,7 @@ def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -
     image = caller.listener.context.node.image
     levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
     if image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION:
-        levels |= GROUP_FEATURES
+        levels |= FIXED_FEATURES
     return ApiVersionsResponse(
         api_keys=_keys(caller),
         supported_features=[

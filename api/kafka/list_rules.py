@@ -75,6 +75,7 @@ LIST_RULES: Final[Mapping[ApiKey, ListRule]] = {
     ApiKey.ALTER_REPLICA_LOG_DIRS: AtMost(CHANGES_MAX, f"dirs.{PARTITIONS}"),
     ApiKey.UPDATE_FEATURES: AtMost(FEW_MAX, "feature_updates"),
     ApiKey.DESCRIBE_QUORUM: AtMost(FEW_MAX, PARTITIONS),
+    ApiKey.ADD_RAFT_VOTER: AtMost(FEW_MAX, "listeners"),
     # -- users, ACLs and quotas
     ApiKey.CREATE_ACLS: AtMost(CHANGES_MAX, "creations"),
     ApiKey.DELETE_ACLS: AtMost(CHANGES_MAX, "filters"),

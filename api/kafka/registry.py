@@ -26,6 +26,7 @@ from api.kafka.admin import (
     describe_topic_partitions,
     elect_leaders,
     list_partition_reassignments,
+    raft_voters,
     unregister_broker,
     update_features,
 )
@@ -241,6 +242,10 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
         record_needs.describe_producers,
         Access.READS,
         request_scope.partitions_with_producers,
+    ),
+    ApiKey.ADD_RAFT_VOTER: _Api(raft_voters.add, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics),
+    ApiKey.REMOVE_RAFT_VOTER: _Api(
+        raft_voters.remove, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
     ),
     ApiKey.UNREGISTER_BROKER: _Api(
         unregister_broker.handle, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics

@@ -186,6 +186,6 @@ def _parse(settings: Mapping[str, Setting]) -> tuple[dict[str, Any], dict[str, s
             topic_defaults[key.topic_key] = str(value)
         elif key.part:
             values.setdefault(key.part, {})[key.field] = value
-        else:
+        elif key.field:  # the others are read from `stated`
             values[key.field] = value
     return values, topic_defaults

@@ -24,7 +24,14 @@ from broker.configuration.config_values import (
 from broker.configuration.declaration import Key, declared_keys
 from broker.configuration.listener_keys import LISTENER_KEYS
 from broker.configuration.node_config import PARTS, NodeConfig
-from metadata.broker_settings import DYNAMIC_SETTINGS, OF_TOPICS_ONLY
+from metadata.broker_settings import (
+    DISK_PERCENT_MAX,
+    DYNAMIC_SETTINGS,
+    LOST_AFTER,
+    OF_TOPICS_ONLY,
+    REPLICA_MOVES,
+    WANTED_VOTERS,
+)
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import MIRROR_SOURCE, TAKES_DEAD_LETTERS, TOPIC_CONFIGS, TopicConfig, canonical
 
@@ -37,7 +44,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Same as `node.id`; both may be set to the same value.",
         field="node_id", default_text="`1`"),
     Key("process.roles", choices("broker", "controller"),
-        "Every node is a `broker`; voters are also `controller`. By default taken from the voter list.",
+        "Every node is a `broker`; a `controller` may also vote. By default those of `controller.quorum.voters` may.",
         field="roles", default_text="`broker,controller`", kind="list"),
     Key("node.directory", word,
         "Folder of `meta.properties`. If only `log.dirs` is set: `__cluster_metadata` in its first entry.",
@@ -52,7 +59,8 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Folder of the quorum's journal, vote and snapshots. A separate fast disk speeds up elections.",
         field="metadata_directory", default_text="`metadata` in `node.directory`", kind="path"),
     Key("controller.quorum.voters", voters,
-        "`id@host:port` of 1, 3 or 5 voters, the same on every node. By default, this node only.",
+        "`id@host:port` of the 1, 3 or 5 voters that form the cluster, the same on all of them; later only the nodes "
+        "to contact first. By default, this node only.",
         field="voters", default_text="`1@127.0.0.1:9093`", kind="list"),
     Key("http.listeners", listeners("http", "https"),
         "`http://host:port` or `https://host:port`, one or more.",
@@ -61,10 +69,11 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Address for other nodes and for `X-Leader-Url`. Required if `http.listeners` binds all addresses.",
         field="advertised_http", default_text="that of `http.listeners`", kind="list"),
     Key("peer.listeners", endpoint,
-        "Address for Raft and requests to the controller. A voter's must match its entry in the voter list.",
+        "Address for Raft and requests to the controller. By default the node's entry in the voter list.",
         field="peer_listener", default_text="`127.0.0.1:9093`", kind="address"),
     Key("advertised.peer.listeners", endpoint,
-        "Address under which other nodes reach a node that is not a voter.",
+        "Address under which other nodes reach this one. If it listens on all addresses, by default its entry in the "
+        "voter list.",
         field="advertised_peer", default_text="that of `peer.listeners`", kind="address"),
     Key("listeners", listeners(),
         "Addresses for Kafka clients and other brokers, as `NAME://host:port`.",
@@ -167,12 +176,26 @@ def _topic_value(config: TopicConfig, text: str) -> str:
 
 
 _WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect and one.name not in OF_TOPICS_ONLY]
+
+
+def _keeping_key(name: str, default_text: str = "") -> Key:
+    """A setting that only the controller reads, as text (`metadata/keeping.py`)."""
+    config = DYNAMIC_SETTINGS[name].config
+    if config.choices:
+        return Key(name, choice(*config.choices), config.documentation, default_text=default_text, kind="choice")
+    return Key(name, Integer(config.minimum, config.maximum), config.documentation, default=int(config.default))
+
+
 KEYS: Final = {
     key.name: key
     for key in (
         *_COMBINED,
         *LISTENER_KEYS.values(),
         *_TOKENS,
+        _keeping_key(WANTED_VOTERS, "as many as it began with; `0` after an upgrade"),
+        _keeping_key(REPLICA_MOVES, "`repair`; `off` after an upgrade"),
+        _keeping_key(LOST_AFTER),
+        _keeping_key(DISK_PERCENT_MAX),
         *declared_keys(NodeConfig),
         *(key for part, settings in PARTS.items() for key in declared_keys(settings, part)),
         *(key for config in _WITH_DEFAULTS for key in _topic_default_keys(config)),

@@ -40,6 +40,8 @@ def assemble(
     """The checked configuration. `values` by field name, only what is set; `settings` by key for error messages."""
     node_id: int = values.get("node_id", 1)
     _check_one_id(settings)
+    if values.get("default_replication_factor") == 0:
+        raise refuse(settings["default.replication.factor"], "expected at least 1, or -1 for topics that grow")
     voters: dict[int, tuple[str, int]] = values.get("voters") or {node_id: values.get("peer_listener", DEFAULT_PEER)}
     roles = _roles(values.get("roles"), node_id, voters, settings)
     tls = shared_tls([_existing(values, settings, name) for name in KAFKA_SSL_KEYS])
@@ -85,17 +87,12 @@ def _check_one_id(settings: Mapping[str, Setting]) -> None:
 def _roles(
     text: str | None, node_id: int, voters: Mapping[int, tuple[str, int]], settings: Mapping[str, Setting]
 ) -> frozenset[str]:
-    listed = ", ".join(str(voter) for voter in sorted(voters))
     if text is None:
         return frozenset({"broker", "controller"} if node_id in voters else {"broker"})
     setting = settings["process.roles"]
     roles = frozenset(text.split(","))
     if "broker" not in roles:
         raise refuse(setting, "every node is a broker here; write broker,controller")
-    if "controller" in roles and node_id not in voters:
-        raise refuse(
-            setting, f"node {node_id} is not in controller.quorum.voters ({listed}); add it or drop controller"
-        )
     if "controller" not in roles and node_id in voters:
         raise refuse(setting, f"controller.quorum.voters lists node {node_id}; write broker,controller")
     return roles
@@ -124,7 +121,8 @@ def _peer(
             f"peer.listeners is not set: node {node_id} is no voter (controller.quorum.voters lists "
             f"{', '.join(str(voter) for voter in sorted(voters))}), so it needs peer.listeners=host:port"
         )
-    advertised = own or values.get("advertised_peer") or listens
+    is_stated = "peer_listener" in values and listens[0] not in ALL_ADDRESSES
+    advertised = values.get("advertised_peer") or (listens if is_stated else own or listens)
     return {"peer_listener": listens, "advertised_peer": advertised}
 
 

@@ -19,4 +19,5 @@ def controller_settings_of(config: NodeConfig) -> ControllerSettings:
             has_store=bool(config.remote.url),
             stores_new_topics=config.remote.stores_new_topics,
         ),
+        keeping=config.stated,
     )

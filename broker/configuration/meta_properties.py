@@ -7,6 +7,7 @@ rename, sync of the folder.
 """
 
 import base64
+import contextlib
 import os
 import uuid
 from collections.abc import Mapping
@@ -83,6 +84,15 @@ def write_meta_properties(directory: Path, identity: MetaProperties) -> None:
         f"directory.id={id_to_text(identity.directory_id)}",
     ]
     _write(directory / META_PROPERTIES, "Identity of this data directory; never edit or copy it.", lines)
+
+
+def name_journal(directory: Path, identity: MetaProperties) -> None:
+    """Write a metadata directory's `meta.properties` with the id of its journal, which Kafka's tools read there."""
+    with contextlib.suppress(ConfigError):
+        if read_meta_properties(directory) == identity:
+            return
+    (directory / META_PROPERTIES).unlink(missing_ok=True)
+    write_meta_properties(directory, identity)
 
 
 def check_meta_properties(directory: Path, identity: MetaProperties, *, node_id: int, cluster_id: str | None) -> None:

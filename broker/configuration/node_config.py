@@ -1,6 +1,6 @@
 """`NodeConfig`: one node's settings. Comments give the reason if a default differs from Kafka's.
 
-Invariants after `config.py`: the node's voter entry matches its roles, every encrypted listener has its files, and
+Invariants after `config.py`: a node in the list of voters may vote, every encrypted listener has its files, and
 other machines can't reach an unauthenticated listener unless `insecure.listeners` is set.
 """
 
@@ -196,8 +196,9 @@ class NodeConfig:
         "Partitions of a new topic if the request names no number.",
     )
     default_replication_factor: int = setting(
-        "default.replication.factor", Integer(1, 32_767), 1,
-        "Replicas of a new topic if the request names no number. `kraft up -n 3` sets 3.",
+        "default.replication.factor", Integer(-1, 32_767), 1,
+        "Replicas of a new topic if the request names no number. With -1 it gets up to 3 as the cluster grows. "
+        "`kraft up` sets -1, and `kraft up -n 3` sets 3.",
     )
     auto_create_topics_enable: bool = switch(  # Kafka: true; a typo in a topic's name should be an error
         "auto.create.topics.enable",
@@ -283,5 +284,5 @@ class NodeConfig:
 
     @property
     def is_voter(self) -> bool:
-        """Whether this node votes in the metadata quorum."""
+        """Whether `controller.quorum.voters` names this node. It decides who votes only until the quorum's log does."""
         return self.node_id in self.voters

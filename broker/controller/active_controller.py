@@ -13,6 +13,7 @@ from uuid import UUID
 from msgspec import structs
 
 from broker.clock import Clock
+from broker.controller.cluster_keeping import ClusterKeeping
 from broker.event_log import logger
 from broker.metrics import BrokerCounts
 from kraft.errors import NotLeader, OutcomeUnknown
@@ -20,15 +21,18 @@ from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, PartitionsChanged, Refused
+from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.commands import BeginTimeline, ChangePartitions, Proposal
 from metadata.deciding.controller import Controller
 from metadata.deciding.recovery_plan import RecoveryPlan
 from metadata.delta import Delta
-from metadata.image import Image
+from metadata.image import CommandId, Image
 from metadata.requests import (
     AdminRequest,
     AllocateProducerIdsRequest,
     AlterPartitionRequest,
+    ChangeVoterRequest,
+    DecidedRequest,
     Envelope,
     Heartbeat,
     LostReplicasRequest,
@@ -50,7 +54,7 @@ BROKER_REQUESTS: Final = (
 
 
 class ActiveController:
-    """Runs on every voter; active only on the quorum's leader."""
+    """Runs on every node; active only on the quorum's leader."""
 
     def __init__(
         self,
@@ -79,6 +83,17 @@ class ActiveController:
         self._ended_leader: tuple[int, int] | None = None  # the previous leader, and its last contact in monotonic ms
         self._soon = asyncio.Event()
         self._proposing: set[asyncio.Task[None]] = set()
+        self._keeping_task: asyncio.Task[None] | None = None
+        self._keeping = ClusterKeeping(
+            quorum,
+            controller,
+            image=image,
+            active_term=lambda: self._active_term if self.is_active else None,
+            propose=lambda command: self._propose(Proposal(command=command), timeout_s=PROPOSAL_TIMEOUT_S),
+            clock=clock,
+            new_id=new_id,
+        )
+        controller.voters_count = lambda: len(quorum.status().voters)
         quorum.on_role_change(self._on_role_change)
 
     @property
@@ -88,15 +103,23 @@ class ActiveController:
 
     async def run(self) -> None:
         """Until cancelled: become active when this node leads, then decide what is due."""
-        while True:
-            if self._quorum.is_leader and not self.is_active:
-                await self._become_active()
-            if self.is_active and not self._is_recovering:
-                self._tick()
-            await self._wait()
+        try:
+            while True:
+                if self._quorum.is_leader and not self.is_active:
+                    await self._become_active()
+                if self.is_active and not self._is_recovering:
+                    self._tick()
+                await self._wait()
+        finally:
+            self._stop_keeping()
 
-    def on_image_change(self, _: Image, delta: Delta) -> None:
+    def _stop_keeping(self) -> None:
+        if self._keeping_task is not None:
+            self._keeping_task.cancel()
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
         """Decide soon when brokers changed or partitions may have lost their leader."""
+        self._keeping.on_image_change(image, delta)
         if delta.changed_brokers or (delta.changed_partitions and not delta.created_topics):
             self._soon.set()
 
@@ -107,7 +130,9 @@ class ActiveController:
                 await self._catch_up_for(envelope.request, timeout_s)
             if not self.is_active or self._is_recovering:
                 return self._not_controller()
-            decision = self._decide(envelope)
+            if isinstance(envelope.request, ChangeVoterRequest):
+                return await self._keeping.change_voter(envelope.request)
+            decision = self._decide(envelope.request, envelope.command_id)
             if isinstance(decision, Proposal):
                 return await self._propose(decision, timeout_s=timeout_s)
         except RefusedError as refused:
@@ -157,19 +182,20 @@ class ActiveController:
         answer = await self.handle(envelope, REMOTE_REQUEST_TIMEOUT_S)
         return codec.encode_answer(readable_answer(answer, version_of(self._image(), node_id)))
 
-    def _decide(self, envelope: Envelope) -> Proposal | AdminAnswer:
+    def _decide(
+        self, request: DecidedRequest | RegistrationRequest | Heartbeat, command_id: CommandId | None
+    ) -> Proposal | AdminAnswer:
         image, now_ms = self._image(), int(self._clock.monotonic_ms())
-        request = envelope.request
         if isinstance(request, Heartbeat):
             self._soon.set()
             answer = self._controller.on_heartbeat(image, request, now_ms=now_ms)
             troubles = self._controller.troubles(image, now_ms, controller_id=self._node_id)
+            if notes := self._keeping.notes:
+                troubles = structs.replace(troubles, keeping=tuple(note[:MAX_MESSAGE_CHARACTERS] for note in notes))
             return structs.replace(answer, is_certain=self._quorum.is_followed, troubles=troubles)
         if isinstance(request, RegistrationRequest):
             return self._controller.register(image, request, now_ms=now_ms)
-        return self._controller.decide(
-            image, request, command_id=envelope.command_id, new_id=self._new_id(), now_ms=now_ms
-        )
+        return self._controller.decide(image, request, command_id=command_id, new_id=self._new_id(), now_ms=now_ms)
 
     async def _propose(self, proposal: Proposal, *, timeout_s: float) -> AdminAnswer:
         began_ms = self._clock.monotonic_ms()
@@ -195,6 +221,9 @@ class ActiveController:
         self._controller.activate(self._image(), int(self._clock.monotonic_ms()), ended)
         self._active_term = term
         self._log.info("became active controller", term=term)
+        self._stop_keeping()
+        self._keeping_task = asyncio.get_running_loop().create_task(self._keeping.keep(), name="keeping")
+        self._keeping_task.add_done_callback(self._on_proposal_done)
 
     def _tick(self) -> None:
         image, now_ms = self._image(), int(self._clock.monotonic_ms())

@@ -113,6 +113,10 @@ class Heartbeats:
         if is_silent:
             self._on_silence()
 
+    def register_again(self) -> None:
+        """Give up the broker epoch until a controller confirms or replaces it."""
+        self.broker_epoch = None
+
     def report_lost(self, loss: Loss, replicas: Replicas) -> None:
         """Report soon that this broker has lost these replicas."""
         self._unreported += [(loss, replica) for replica in replicas]

@@ -353,6 +353,15 @@ class LogDirectories:
         set_aside_bytes = sum(one.size_bytes for one in self.set_aside if one.path == f"{path}/{SET_ASIDE}")
         return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes)
 
+    def fullest_percent(self) -> int:
+        """How much of the fullest disk is used."""
+        percents = [0]
+        for directory in self._opened:
+            with contextlib.suppress(OSError):  # the next write or sync reports the error
+                if not directory.is_offline and (total := self._storages[directory.path].total_bytes(directory.path)):
+                    percents.append(100 - 100 * directory.free_bytes // total)
+        return max(percents)
+
     def reasons(self) -> list[str]:
         """What is wrong with this broker's disks, one line each; `space` knows the full ones."""
         offline = [_offline_reason(directory) for directory in self._directories if directory.is_offline]

@@ -35,12 +35,36 @@ from kraft.voter_directories import decode_changes, encode_changes, formation
 OFFER_TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.01
 WAITING_LOG_S: Final = 10.0
+LISTENING_S: Final = 1.0
+"""Twice the longest pause between two dials of a node."""
 
 
 def cluster_of_records(config: NodeConfig) -> str | None:
     """The cluster whose records are in the log directories; None if these are new."""
     found = (read_meta_properties(directory) for directory in config.log_directories)
     return next((identity.cluster_id for identity in found if identity is not None), None)
+
+
+async def is_dialed_by_cluster(config: NodeConfig, cluster_id: str) -> bool:
+    """Whether nodes of a running cluster with this id look for this node; raises OSError if it can't listen.
+
+    The file of a cluster's first node names only that node, also after the cluster has grown.
+    """
+    identity = MetaProperties(cluster_id, config.node_id, LOST_METADATA)
+    links = PeerTransport(quorum_config_of(config, identity, None), wake=lambda: None)
+    await links.start()
+    try:
+        deadline_s = asyncio.get_running_loop().time() + LISTENING_S
+        while not _has_link_to_running_cluster(links) and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - once, at the first start
+            await asyncio.sleep(POLL_S)
+        return _has_link_to_running_cluster(links)
+    finally:
+        await links.stop()
+
+
+def _has_link_to_running_cluster(links: PeerTransport) -> bool:
+    peers = filter(None, map(links.peer, links.connected_ids()))
+    return any(peer.has_logged_voters for peer in peers)
 
 
 class VoterFormation:
@@ -94,6 +118,8 @@ class VoterFormation:
     async def _take_step(self) -> bool:
         """Take the next step; returns whether the directory is formatted."""
         step = next_step(self._config.node_id, self._voters, self._known, self._hellos())
+        if not isinstance(step, Format) and _has_link_to_running_cluster(self._links):
+            step = Join()  # its voters may be others than those of this node's file
         match step:
             case Offer(directories, receivers):
                 if directories != self._known:

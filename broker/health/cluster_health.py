@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from broker.health.growth_advice import growth_advice
 from broker.health.trouble_reasons import (
     NodeView,
     expiry_notices,
@@ -15,6 +16,7 @@ from broker.health.trouble_reasons import (
     known_full_disks,
     known_store_reports,
     quorum_reasons,
+    refused_link_notices,
     running_brokers,
     set_aside_notices,
     store_reasons,
@@ -56,6 +58,8 @@ class Health:
     """What an operator should know, although nothing is wrong now."""
     bytes_waiting_for_store: int | None = None
     """None while no topic is stored."""
+    keeping: list[str] = field(default_factory=list)
+    """What the cluster moves by itself or waits for, and what it would need to outlast the loss of a node."""
 
 
 def health_of(
@@ -65,6 +69,7 @@ def health_of(
     disk_reasons: list[str],
     view: NodeView,
     broker_defaults: Mapping[str, str] | None = None,
+    wanted_voters: int = 0,
 ) -> Health:
     """The health of the cluster by `image`, and of this node's disks. Looks at every partition.
 
@@ -101,10 +106,12 @@ def health_of(
         found.on_one_machine,
         [
             *set_aside_notices(troubles, view),
+            *refused_link_notices(view),
             *expiry_notices(troubles),
             *(notice for one in stores for notice in one.notices),
         ],
         sum(one.waiting_bytes for one in stores) if stores else None,
+        [*(troubles.keeping or ()), *growth_advice(image, voters=view.voters, wanted_voters=wanted_voters)],
     )
 
 

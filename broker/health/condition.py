@@ -4,7 +4,7 @@ Both are advice, mostly for operators (`cluster_health.py`); no invariant depend
 after `LASTING_MS`, since links break at every restart and brokers notice it at different times.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import UNSET
@@ -37,7 +37,6 @@ class Condition:
         self,
         broker_id: int,
         *,
-        voters: Collection[int],
         image: Callable[[], Image],
         quorum: MetadataQuorum,
         session: ControllerSession,
@@ -45,6 +44,7 @@ class Condition:
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
+        disk_percent: Callable[[], int] = int,
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
         store: Callable[[], StoreReport | None] = lambda: None,
         refusal: Callable[[], str | None] = lambda: None,
@@ -52,7 +52,7 @@ class Condition:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
         self._broker_id = broker_id
-        self._voters = voters
+        self._disk_percent = disk_percent
         self._image = image
         self._quorum = quorum
         self._session = session
@@ -72,7 +72,7 @@ class Condition:
         """The report for the next heartbeat."""
         relieved_ms = self._relieved_ms
         full_disks = self._full_disks()
-        reports_disks = full_disks and self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        reports_disks = self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return BrokerReport(
             linked=self._peers(linked=True)[:NAMED_MAX],
             unreached=self._peers(linked=False)[:NAMED_MAX],
@@ -80,7 +80,8 @@ class Condition:
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
             queues=self._queues() or UNSET,
-            full_disks=full_disks if reports_disks else UNSET,
+            full_disks=full_disks if full_disks and reports_disks else UNSET,
+            disk_percent=self._disk_percent() if reports_disks else UNSET,
             set_aside=self._set_aside(),
             store=self._store() or UNSET,
         )
@@ -92,9 +93,11 @@ class Condition:
             self._relieved_ms = self._clock.monotonic_ms() - answer.relieved_ms_ago
 
     def view(self) -> NodeView:
+        status = self._quorum.status()
         return NodeView(
             node_id=self._broker_id,
-            voters=self._voters,
+            voters=status.voter_ids,
+            refused_links=status.refused_links,
             unreached=self._peers(linked=False),
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,
@@ -116,7 +119,7 @@ class Condition:
         """
         now_ms, connected, before = self._clock.monotonic_ms(), self._quorum.connected_ids, self._links
         self._links = {}
-        for peer in {*self._image().brokers, *self._voters} - {self._broker_id}:
+        for peer in {*self._image().brokers, *self._quorum.status().voter_ids} - {self._broker_id}:
             is_linked, since_ms = before.get(peer, (None, now_ms))
             self._links[peer] = (peer in connected, since_ms if is_linked == (peer in connected) else now_ms)
         lasting = (p for p, (is_linked, ms) in self._links.items() if is_linked == linked and now_ms - ms >= LASTING_MS)

@@ -1,19 +1,18 @@
 """Why a node should get no traffic, for load balancers and `kraft up`."""
 
-from kraft.quorum import MetadataQuorum
+from kraft.quorum import MetadataQuorum, QuorumStatus
 
 
 def readiness_reasons(
     quorum: MetadataQuorum,
     *,
-    voter_id: int | None,
     has_listeners: bool,
     is_draining: bool,
     is_registered: bool,
     is_in_service: bool,
     has_disk: bool,
 ) -> list[str]:
-    """Empty if the node is ready. `voter_id`: its id, if it is a voter."""
+    """Empty if the node is ready."""
     reasons = []
     if not has_listeners:
         reasons.append("listeners are not open yet")
@@ -25,13 +24,13 @@ def readiness_reasons(
         reasons.append("not registered yet")
     elif not is_in_service:
         reasons.append("fenced: the controller has not taken this broker into service yet")
-    if voter_id is not None and not _has_committed_directory(quorum, voter_id):
+    if not _has_committed_directory(quorum.status()):
         reasons.append("the quorum has not let this voter's new metadata directory in yet")
     if not has_disk:
         reasons.append("every log directory is offline")
     return reasons
 
 
-def _has_committed_directory(quorum: MetadataQuorum, voter_id: int) -> bool:
+def _has_committed_directory(status: QuorumStatus) -> bool:
     """False for a voter with a new, empty directory: it does not count until it has caught up (S16)."""
-    return all(voter.directory_ok for voter in quorum.status().voters if voter.node_id == voter_id)
+    return all(voter.directory_ok for voter in status.voters if voter.node_id == status.node_id)

@@ -37,6 +37,7 @@ class NodeView:
     """The node's own; None while no topic is stored."""
     standstill: str | None = None
     """Why the node serves nothing until an operator acts."""
+    refused_links: Collection[str] = ()
 
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
@@ -84,6 +85,15 @@ def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
         f"node {one.broker_id} has set aside {_size(one.size_bytes)} of records in {one.path}: `kraft log dirs` lists "
         "them; delete that folder when you no longer need them"
         for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
+    ]
+
+
+def refused_link_notices(view: NodeView) -> list[str]:
+    """One notice for each node that claims to be of this cluster, and is of another quorum or a second process."""
+    return [
+        f"node {view.node_id} has no link to another node: {reason}. If that one is a restored copy, keep it away from "
+        "this cluster; else move the older node's metadata directory away, and start it with --format"
+        for reason in view.refused_links
     ]
 
 
@@ -153,6 +163,7 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
         yield "the metadata quorum has no leader: start more of its voters" + (
             f"; node {view.node_id} does not reach {unreached}" if unreached else ""
         )
+        yield "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved"
     elif unreached and not view.has_controller_session:
         yield from (_cut_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:

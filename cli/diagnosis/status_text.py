@@ -87,6 +87,8 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
         yield from _wrap(state_text(version), indent="")
     for notice in document["notices"]:
         yield from _wrap(f"Notice: {notice}", indent="")
+    for note in document["keeping"]:
+        yield from _wrap(f"Keeping: {note}", indent="")
     for hint in document["hints"]:
         yield from _wrap(hint, indent="")
     place = f"Data: {display_path(Path(document['data_dir']))}  " if document["data_dir"] else ""

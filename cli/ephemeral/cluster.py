@@ -29,6 +29,8 @@ SETTINGS: Final = (
     "group.initial.rebalance.delay.ms=0",  # a test starts its consumers one by one
     "offsets.topic.num.partitions=4",  # the first group waits until they all have a leader
     "transaction.state.log.num.partitions=4",
+    "controller.quorum.wanted.voters=0",  # a test that kills a node finds the cluster as it left it
+    "auto.replica.moves=off",
 )
 
 

@@ -37,6 +37,7 @@ class LocalNode:
     kafka_port: int
     peer_port: int
     is_voter: bool
+    """Whether `controller.quorum.voters` names it. Only the cluster knows who votes now."""
     directory: Path
     host: str = HOST
     """Where clients and other nodes reach it."""
@@ -126,6 +127,8 @@ class LocalCluster:
     """It has never started successfully, so no client knows its ports."""
     secure: SecureAccess | None = None
     """None: the nodes use no TLS and serve every client."""
+    adding: tuple[int, ...] = ()
+    """The nodes of a `kraft up --add` that has not ended."""
 
     @property
     def may_change_ports(self) -> bool:
@@ -166,6 +169,7 @@ def read_cluster(directory: Path) -> LocalCluster | None:
         folder = directory.resolve()
         nodes = tuple(LocalNode(**entry, directory=folder / f"node-{entry['node_id']}") for entry in document["nodes"])
         cluster = LocalCluster(document["cluster_id"], folder, nodes, document.get("is_new", False))
+        cluster = replace(cluster, adding=tuple(document.get("adding", ())))
         if (secure := document.get("secure")) is not None:
             return cluster.reached_by(SecureAccess(secure["host"], tuple(secure["names"])))
         return replace(cluster, nodes=tuple(map(_with_own_certificate, nodes)))
@@ -239,6 +243,7 @@ def write_cluster(cluster: LocalCluster) -> None:
     nodes = [{name: getattr(node, name) for name in STORED_FIELDS} for node in cluster.nodes]
     document = {"format_version": FORMAT_VERSION, "cluster_id": cluster.cluster_id, "nodes": nodes}
     document |= {"is_new": True} if cluster.is_new else {}
+    document |= {"adding": cluster.adding} if cluster.adding else {}
     if cluster.secure is not None:
         document["secure"] = {"host": cluster.secure.host, "names": cluster.secure.names}
     path = cluster.directory / "cluster.json"
@@ -276,7 +281,11 @@ def exclusive(directory: Path) -> Iterator[None]:
 
 def delete_node(cluster: LocalCluster, node: LocalNode) -> LocalCluster:
     """Remove a stopped node and its folder; returns the cluster without it."""
-    left = replace(cluster, nodes=tuple(other for other in cluster.nodes if other != node))
+    left = replace(
+        cluster,
+        nodes=tuple(other for other in cluster.nodes if other.node_id != node.node_id),
+        adding=tuple(one for one in cluster.adding if one != node.node_id),
+    )
     write_cluster(left)
     if node.directory.exists():
         shutil.rmtree(node.directory)

@@ -6,15 +6,16 @@ voter must not vote). An interrupted formation has started no node and can be re
 
 import os
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from broker.configuration.config import STORE_URL, ConfigError, load_config
-from broker.configuration.config_file import escaped, read_config_file
+from broker.configuration.config_file import escaped, read_config_file, read_text
 from broker.configuration.meta_properties import META_PROPERTIES, format_directory, new_cluster_id
 from broker.configuration.store_settings import store_url
+from broker.file_writing import write_file
 from cli.local.data_directory import STORE_FOLDER, LocalCluster, LocalNode, write_cluster
 from cli.local.ports import free_node_ports, usual_ports
 from cli.local.secure_settings import secure_access, secure_settings
@@ -38,8 +39,11 @@ def cluster_defaults(nodes: int) -> dict[str, str]:
 
     Clients create topics by using them, as on Kafka, since quickstarts and many frameworks rely on it. With three nodes
     or more a topic has three replicas and a write needs two, so one node can fail. With two nodes it has two replicas
-    and a write needs one: if it needed two, the loss of either node would stop all writes.
+    and a write needs one: if it needed two, the loss of either node would stop all writes. The topics of a single
+    node get their replicas when the cluster grows.
     """
+    if nodes == 1:
+        return {"default.replication.factor": "-1", "auto.create.topics.enable": "true"}
     return {
         "default.replication.factor": str(min(3, nodes)),
         "offsets.topic.replication.factor": str(min(3, nodes)),
@@ -53,13 +57,15 @@ def voter_count(nodes: int) -> int:
     return 1 if nodes < 3 else 3 if nodes < 5 else 5
 
 
-def plan(directory: Path, nodes: int, *, any_port: bool, hosts: Sequence[str] | None = None) -> LocalCluster:
+def plan(
+    directory: Path, nodes: int, *, any_port: bool, hosts: Sequence[str] | None = None, voters_max: int | None = None
+) -> LocalCluster:
     """Choose ids, ports and voters of a new cluster, without writing anything.
 
     `hosts`: names of this machine for clients of a secure cluster; None: the cluster is open.
     """
     ports = free_node_ports(nodes) if any_port else [usual_ports(node_id) for node_id in range(1, nodes + 1)]
-    voters = voter_count(nodes)
+    voters = voter_count(min(nodes, voters_max or nodes))
     folder = directory.resolve()
     planned = tuple(
         LocalNode(node_id, http, kafka, peer, node_id <= voters, folder / f"node-{node_id}")
@@ -138,13 +144,12 @@ def is_formed(cluster: LocalCluster) -> bool:
 
 def node_settings(cluster: LocalCluster, node: LocalNode) -> list[str]:
     """The settings that `up` chooses for a node, as key=value; paths are relative to its file."""
-    voters = ",".join(f"{voter.node_id}@{voter.peer}" for voter in cluster.nodes if voter.is_voter)
     protocol = "SASL_SSL" if node.is_secure else "PLAINTEXT"
     return [
         f"node.id={node.node_id}",
         f"cluster.id={cluster.cluster_id}",
-        f"process.roles={'broker,controller' if node.is_voter else 'broker'}",
-        f"controller.quorum.voters={voters}",
+        "process.roles=broker,controller",
+        _voters_line(cluster),
         f"peer.listeners={node.bind_host}:{node.peer_port}",
         f"http.listeners={node.http_scheme}://{node.bind_host}:{node.http_port}",
         f"listeners={protocol}://{node.bind_host}:{node.kafka_port}",
@@ -153,6 +158,28 @@ def node_settings(cluster: LocalCluster, node: LocalNode) -> list[str]:
         "log.dirs=data",
         "metadata.log.dir=metadata",
     ]
+
+
+def _voters_line(cluster: LocalCluster) -> str:
+    return "controller.quorum.voters=" + ",".join(f"{one.node_id}@{one.peer}" for one in cluster.nodes if one.is_voter)
+
+
+def with_contacts(cluster: LocalCluster, node_ids: Sequence[int], *, without: Collection[int] = ()) -> LocalCluster:
+    """Make these nodes the first contacts in all files, for a cluster whose voters are in its log.
+
+    They are as many as a new cluster may have voters. A line that the operator has changed stays.
+    """
+    staying = [node.node_id for node in cluster.nodes if node.node_id not in without]
+    chosen = [node_id for node_id in node_ids if node_id in staying] or staying[:1]
+    del chosen[voter_count(len(chosen)) :]
+    changed = replace(cluster, nodes=tuple(replace(node, is_voter=node.node_id in chosen) for node in cluster.nodes))
+    before, after = _voters_line(cluster), _voters_line(changed)
+    for node in cluster.nodes if before != after else ():
+        lines = read_text(node.config_file).split("\n") if node.config_file.exists() else []
+        if before in lines:
+            text = "\n".join(after if line == before else line for line in lines)
+            write_file(node.config_file, text.encode(), is_private=not node.config_file.stat().st_mode & 0o044)
+    return changed
 
 
 def _advertised(node: LocalNode) -> list[str]:

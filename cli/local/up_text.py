@@ -4,6 +4,7 @@ import os
 import shlex
 import shutil
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from cli.local import node_process
@@ -21,9 +22,16 @@ _COLUMNS = (
 
 
 def report(
-    invocation: Invocation, cluster: LocalCluster, directory: Path, *, started: int, added: int, seconds: float
+    invocation: Invocation,
+    cluster: LocalCluster,
+    directory: Path,
+    *,
+    started: int,
+    added: int,
+    voters: Sequence[int] | None,
+    seconds: float,
 ) -> None:
-    """Print the nodes and, unless the output is machine-readable, the next steps."""
+    """Print the nodes and, unless the output is machine-readable, the next steps. `voters`: None if unknown."""
     nodes = [
         {
             "node_id": node.node_id,
@@ -40,11 +48,13 @@ def report(
         "data_dir": str(cluster.directory),
         "console": console,
         "nodes": nodes,
+        **({} if voters is None else {"voter_ids": voters}),
     }
     columns = [column for column in _COLUMNS if not column.wide or invocation.format == "wide"]
     rows = [[column.text(node) for column in columns] for node in nodes]
     lines = [
-        _headline(cluster, started, added, seconds),
+        _headline(cluster, started, added, seconds)
+        + ("" if voters is None else f" Voters: {', '.join(map(str, voters))}."),
         "",
         *table_lines([column.heading for column in columns], rows, indent="  "),
         "",
@@ -53,7 +63,9 @@ def report(
     ]
     print_document(invocation, document, lines)
     if not invocation.is_machine_readable:
-        for line in _next_steps_after_adding(cluster, directory, added) if added else _next_steps(cluster, directory):
+        for line in (
+            _next_steps_after_adding(cluster, directory, added, voters) if added else _next_steps(cluster, directory)
+        ):
             invocation.notice(line)
 
 
@@ -69,11 +81,25 @@ def _headline(cluster: LocalCluster, started: int, added: int, seconds: float) -
     return f"{nodes} ready in {seconds:.1f} s."
 
 
-def _next_steps_after_adding(cluster: LocalCluster, directory: Path, added: int) -> list[str]:
-    kraft, server, _ = _cluster_options(cluster, directory)
+def _next_steps_after_adding(
+    cluster: LocalCluster, directory: Path, added: int, voters: Sequence[int] | None
+) -> list[str]:
+    kraft, server, folder = _cluster_options(cluster, directory)
     server = "" if cluster.secure is not None else server
     ids = ",".join(str(node.node_id) for node in cluster.nodes)
+    if voters is not None and len(voters) > 1:
+        return [
+            "",
+            f"Topics without a stated number of replicas are copied to the new nodes now: {kraft} status{folder}",
+        ]
+    first, *others = [node.node_id for node in cluster.nodes if node.is_voter]
+    alone = [
+        "",
+        f"With node {first} as the only voter, its loss stops the cluster. For three voters, and three replicas:",
+        f"  {kraft} up{' --add 1' if len(cluster.nodes) < 3 else ''} --voters 3{folder}",
+    ]
     return [
+        *([] if others else alone),
         "",
         f"The new {'node has' if added == 1 else 'nodes have'} no partitions yet. To spread a topic over all nodes:",
         f"  {kraft} partition move TOPIC --to {ids}{server}",

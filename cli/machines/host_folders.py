@@ -9,14 +9,14 @@ Invariants: a folder appears whole or not at all. An existing host keeps its set
 import shutil
 import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from broker.access.first_user import FIRST_USER
 from broker.configuration.config_file import escaped, read_config_file
-from broker.configuration.config_values import ConfigError, endpoint, listeners, split_list
+from broker.configuration.config_values import ConfigError, endpoint, listeners, split_list, voters
 from broker.configuration.meta_properties import (
     FORMATION_PROPERTIES,
     META_PROPERTIES,
@@ -26,7 +26,9 @@ from broker.configuration.meta_properties import (
 from broker.file_writing import write_file
 from cli.client.bootstrap import Server
 from cli.client.client_properties import read_client_properties
-from cli.client.login import ServerAccess
+from cli.client.http_client import HttpClient
+from cli.client.login import ServerAccess, chosen_access
+from cli.client.voters import QUORUM, can_change_voters, keep_voters, voter_ids
 from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, SecureAccess, display_path, require_empty
 from cli.local.formation import (
     as_written,
@@ -35,6 +37,7 @@ from cli.local.formation import (
     node_settings,
     normalise_settings,
     voter_count,
+    with_contacts,
 )
 from cli.local.ports import usual_ports
 from cli.local.secure_formation import certify_node, create_authority, plan_administrator, read_authority
@@ -46,6 +49,7 @@ from cli.security.authority import hosts_in
 from cli.security.client_settings import Connection, java
 from cli.security.machine_addresses import LOOPBACK_HOSTS
 from cli.terminal.failure import Failure
+from cli.terminal.invocation import current
 
 PLACES: Final = {
     "node.directory": DATA,
@@ -74,11 +78,17 @@ def read_hosts(directory: Path) -> LocalCluster | None:
     return LocalCluster(found["cluster.id"], directory.resolve(), tuple(nodes), secure=SecureAccess(nodes[0].host))
 
 
-def create(directory: Path, hosts: Sequence[Host], settings: Sequence[str]) -> LocalCluster:
+def create(
+    directory: Path, hosts: Sequence[Host], settings: Sequence[str], wanted_voters: int | None = None
+) -> LocalCluster:
     """Write the folder of a new cluster; `settings` (key=value) are for all nodes."""
-    voters = voter_count(len(hosts))
+    voters_count = voter_count(min(len(hosts), wanted_voters or len(hosts)))
+    if wanted_voters not in (None, voters_count):
+        settings = [f"controller.quorum.wanted.voters={wanted_voters}", *settings]
     with _appearing(directory) as building:
-        nodes = tuple(_node(number, host, building, voters=voters) for number, host in enumerate(hosts, start=1))
+        nodes = tuple(
+            _node(number, host, building, voters_count=voters_count) for number, host in enumerate(hosts, start=1)
+        )
         cluster = LocalCluster(new_cluster_id(), building, nodes, secure=SecureAccess(nodes[0].host))
         defaults = [f"{key}={value}" for key, value in cluster_defaults(len(hosts)).items()]
         common = normalise_settings([*defaults, *secure_settings(cluster), *as_written(settings)])
@@ -87,7 +97,7 @@ def create(directory: Path, hosts: Sequence[Host], settings: Sequence[str]) -> L
             node.directory.mkdir()
             _write_node(cluster, node, common)
             certify_node(node, authority, _certified(host))
-        if voters == 1:  # several voters form the cluster themselves
+        if voters_count == 1:  # several voters form the cluster themselves
             first = nodes[0]
             directories = {first.node_id: uuid.uuid4()}
             format_directory(first.directory, cluster_id=cluster.cluster_id, node_id=1, voter_directories=directories)
@@ -96,18 +106,47 @@ def create(directory: Path, hosts: Sequence[Host], settings: Sequence[str]) -> L
 
 
 def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
-    """Write folders for further hosts, whose nodes join as brokers that do not vote."""
+    """Write folders for further hosts, whose nodes join the running cluster."""
     authority = read_authority(cluster)
     first_id = 1 + max(node.node_id for node in cluster.nodes)
     places = [f"{key}={escaped(value)}" for key, value in _settings(cluster.nodes[0]).items() if key in PLACES]
     for node_id, host in enumerate(hosts, start=first_id):
         with _appearing(cluster.directory / host.folder) as building:
-            node = replace(_node(node_id, host, building.parent, voters=0), directory=building)
+            node = replace(_node(node_id, host, building.parent, voters_count=0), directory=building)
             _write_node(cluster, node, [*common_settings(cluster), *places])
             certify_node(node, authority, _certified(host))
     grown = _reread(cluster.directory)
     _write_client_settings(grown, read_client_properties(client_settings_file(cluster)).password)
     return grown
+
+
+def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -> list[int] | None:
+    """The running cluster's voters, which it is to keep `wanted` of; None if they can't change.
+
+    Without `wanted`, also None if the cluster does not answer; with it that raises Failure.
+    """
+    invocation = replace(current(), command_config=str(client_settings_file(cluster)))
+    access = chosen_access(invocation)
+    found = [Server("https", node.host, node.http_port, access) for node in cluster.nodes]
+    try:
+        with closing(HttpClient(found, timeout_s=timeout_s)) as client:
+            if wanted is not None:
+                keep_voters(client, wanted)
+            return voter_ids(client.get(QUORUM)) if can_change_voters(client) else None
+    except Failure as failure:
+        if wanted is None:
+            return None
+        raise Failure(
+            f"--voters needs the running cluster; nothing was written: {failure.message}", failure.exit_code
+        ) from None
+
+
+def with_all_contacts(cluster: LocalCluster, voters_now: Sequence[int]) -> LocalCluster:
+    """Name the voters and further hosts as first contacts in all files, so that a new node finds one that runs."""
+    others = [node.node_id for node in cluster.nodes if node.node_id not in voters_now]
+    changed = with_contacts(cluster, [*voters_now, *others])
+    update_service_files(changed)
+    return changed
 
 
 def renew(cluster: LocalCluster, hosts: Sequence[Host]) -> list[LocalNode]:
@@ -172,8 +211,8 @@ def _appearing(folder: Path) -> Iterator[Path]:
         raise
 
 
-def _node(node_id: int, host: Host, directory: Path, *, voters: int) -> LocalNode:
-    node = LocalNode(node_id, *usual_ports(1), is_voter=node_id <= voters, directory=directory / host.folder)
+def _node(node_id: int, host: Host, directory: Path, *, voters_count: int) -> LocalNode:
+    node = LocalNode(node_id, *usual_ports(1), is_voter=node_id <= voters_count, directory=directory / host.folder)
     return node.reached_by(host.name)
 
 
@@ -194,14 +233,14 @@ def _write_node(cluster: LocalCluster, node: LocalNode, common: Sequence[str]) -
 
 def _write_service_files(cluster: LocalCluster, node: LocalNode) -> None:
     chosen = PLACES | _settings(node)
-    voters = sum(other.is_voter for other in cluster.nodes)
+    voters_count = sum(other.is_voter for other in cluster.nodes)
     directories = [
         folder
         for key in ("log.dirs", "metadata.log.dir")
         for folder in split_list(chosen[key])
         if not Path(folder).is_relative_to(DATA)
     ]
-    unit = unit_text(node.node_id, may_format=voters > 1 or not node.is_voter, directories=directories)
+    unit = unit_text(node.node_id, may_format=voters_count > 1 or not node.is_voter, directories=directories)
     (node.directory / UNIT).write_text(unit, encoding="utf-8")
     installer = node.directory / "install"
     installer.write_text(installer_text(node.node_id, directories=directories), encoding="utf-8")
@@ -233,7 +272,8 @@ def _read_node(file: Path) -> LocalNode:
         http = listeners("https")(found["advertised.http.listeners"])[0]
         kafka = listeners()(found["advertised.listeners"])[0]
         _, peer_port = endpoint(found["advertised.peer.listeners"])
-        node_id, is_voter = int(found["node.id"]), "controller" in found["process.roles"]
+        node_id = int(found["node.id"])
+        is_voter = node_id in voters(found["controller.quorum.voters"])
     except (ConfigError, KeyError, ValueError) as error:
         reason = f"{error} is missing" if isinstance(error, KeyError) else error
         raise Failure(f"{display_path(file)} is not as `kraft init` writes it ({reason}): mend it") from None

@@ -1,9 +1,11 @@
-"""Adds nodes to a cluster on this machine, as brokers that do not vote.
+"""Adds nodes to a cluster on this machine, and lets it keep a number of voters.
 
 Invariant: a new id is above those of all brokers, on any machine. `cluster.json` lists a node only if its folder is
-complete, and no longer if its first start failed.
+complete. A new node is removed again only if it failed before it could register, since the cluster may give it a vote
+and replicas from then on; `LocalCluster.adding` lets the same command finish with the others.
 """
 
+import contextlib
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -12,8 +14,9 @@ from broker.configuration.meta_properties import META_PROPERTIES, MetaProperties
 from cli.client.bootstrap import local_servers
 from cli.client.http_client import CLUSTER, HttpClient
 from cli.client.login import ServerAccess
+from cli.client.voters import can_change_voters, keep_voters, wait_for_voters
 from cli.local.data_directory import LocalCluster, LocalNode, delete_node, display_path, write_cluster
-from cli.local.formation import as_written, common_settings, config_text, normalise_settings
+from cli.local.formation import as_written, common_settings, config_text, normalise_settings, with_contacts
 from cli.local.ports import free_node_ports, usual_ports
 from cli.local.startup import check_ports, start_all
 from cli.terminal.failure import ExitCode, Failure
@@ -31,13 +34,16 @@ def grow(
     status_line: StatusLine,
     chosen: ServerAccess,
 ) -> LocalCluster:
-    """Start `added` more nodes of a running cluster and return it with them; if one fails, remove them all.
+    """Start `added` more nodes of a running cluster and return it with them.
 
-    `chosen` is the login of the operator.
+    Those of an interrupted addition count among them. `chosen` is the login of the operator.
     """
+    if (added := added - len(cluster.adding)) <= 0:
+        return cluster
     taken = _broker_ids(cluster, chosen, timeout_s)
     nodes: Sequence[LocalNode] = plan(cluster, added, taken, any_port=any_port)
-    grown = replace(cluster, nodes=(*cluster.nodes, *nodes))
+    adding = (*cluster.adding, *(node.node_id for node in nodes))
+    grown = replace(cluster, nodes=(*cluster.nodes, *nodes), adding=adding)
     if cluster.secure is not None:
         grown = grown.reached_by(cluster.secure)
         nodes = grown.nodes[-added:]
@@ -54,9 +60,27 @@ def grow(
     except BaseException:
         left = grown
         for node in nodes:
-            left = delete_node(left, node)
+            if not (node.directory / "data").exists():  # a node creates it before it registers
+                left = delete_node(left, node)
         raise
     return grown
+
+
+def with_voters(
+    cluster: LocalCluster, wanted: int, chosen: ServerAccess, *, timeout_s: float
+) -> tuple[LocalCluster, list[int]]:
+    """Let the running cluster keep this many voters; returns it and its voters when it has them."""
+    with contextlib.closing(HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)) as client:
+        keep_voters(client, wanted)
+        voters = wait_for_voters(client, wanted, timeout_s=timeout_s)
+    return with_contacts(cluster, voters), voters
+
+
+def check_voters_can_change(cluster: LocalCluster, chosen: ServerAccess, *, timeout_s: float) -> None:
+    """Raise Failure if the cluster's metadata version does not allow it."""
+    with contextlib.closing(HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)) as client:
+        if not can_change_voters(client):
+            raise Failure("--voters needs a complete upgrade: kraft cluster upgrade", ExitCode.CONFLICT)
 
 
 def plan(cluster: LocalCluster, added: int, taken: Sequence[int], *, any_port: bool) -> list[LocalNode]:

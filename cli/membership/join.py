@@ -1,4 +1,4 @@
-"""`kraft node --join`: add a non-voting broker to a running cluster, from this machine or another one.
+"""`kraft node --join`: add a node to a running cluster, from this machine or another one.
 
 The cluster's id, its voters and the defaults that all nodes share go into the node's file, so that later starts need no
 other node. Before writing it, this module refuses a file or directory of another cluster, the id of a voter or of a
@@ -10,7 +10,8 @@ import os
 import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
 
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file, read_text, with_lines
@@ -18,7 +19,9 @@ from broker.configuration.config_values import format_endpoint, is_loopback, vot
 from broker.configuration.meta_properties import read_meta_properties
 from cli.client.bootstrap import Server, servers
 from cli.client.cluster_partitions import in_service, list_brokers
-from cli.client.http_client import CLUSTER, DEFAULT_TIMEOUT_S, HttpClient, segment
+from cli.client.http_client import CLUSTER, DEFAULT_TIMEOUT_S, HttpClient, RequestFailure, segment
+from cli.client.voters import can_change_voters
+from cli.local.formation import voter_count
 from cli.local.ports import usual_ports
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
@@ -26,6 +29,16 @@ from cli.terminal.invocation import Invocation
 VOTERS: Final = "controller.quorum.voters"
 SHARED: Final = ("min.insync.replicas", "unclean.leader.election.enable")
 """Defaults for topics that each leader takes from its own file, so all nodes must have the same."""
+OF_CONTROLLERS: Final = frozenset(
+    """
+    num.partitions default.replication.factor offsets.topic.replication.factor offsets.topic.num.partitions
+    transaction.state.log.replication.factor transaction.state.log.min.isr transaction.state.log.num.partitions
+    broker.session.timeout.ms broker.heartbeat.interval.ms controller.quorum.election.timeout.ms
+    auto.leader.rebalance.enable leader.imbalance.check.interval.seconds leader.imbalance.per.broker.percentage
+    controller.quorum.wanted.voters auto.replica.moves auto.replica.moves.max.disk.percent broker.lost.after.ms
+    """.split()  # noqa: SIM905 - reads better than a column of quotes
+)
+"""Settings by which the active controller decides, which the new node may become."""
 
 
 class JoinedCluster(NamedTuple):
@@ -40,10 +53,15 @@ class JoinedCluster(NamedTuple):
     own_address: str
     """The address of this machine that reaches the cluster."""
     is_encrypted: bool
+    of_controllers: Mapping[str, str] = MappingProxyType({})
+    """The values of `OF_CONTROLLERS` that the leader's file states."""
+    can_change_voters: bool = False
 
     @property
     def voters_text(self) -> str:
-        return ",".join(f"{node_id}@{format_endpoint(*at)}" for node_id, at in sorted(self.voters.items()))
+        """The first contacts: a file names 1, 3 or 5."""
+        first = sorted(self.voters.items())[: voter_count(len(self.voters))]
+        return ",".join(f"{node_id}@{format_endpoint(*at)}" for node_id, at in first)
 
 
 def prepare(config_file: Path, invocation: Invocation, settings: Sequence[str]) -> list[str]:
@@ -79,22 +97,34 @@ def describe_cluster(servers: Sequence[Server]) -> JoinedCluster:
     client = HttpClient(servers, timeout_s=DEFAULT_TIMEOUT_S)
     try:
         (found,) = client.get_list("/v3/clusters")
-        listed = client.get(f"{CLUSTER}/quorum")["voters"]
+        quorum = client.get(f"{CLUSTER}/quorum")
+        configs = _configs_of(client, quorum["node_id"])
+        can_change = can_change_voters(client)
         brokers = {broker["broker_id"]: in_service(broker) for broker in list_brokers(client)}
         shared = _shared(client)
         address = _own_address(client.server)
     finally:
         client.close()
-    at = {voter["node_id"]: (voter["host"], voter["port"]) for voter in listed}
+    at = {voter["node_id"]: (voter["host"], voter["port"]) for voter in quorum["voters"]}
     local = [host for host, _ in at.values() if is_loopback(host)]
     if local and not is_loopback(address):
         raise Failure(
             f"the voters of this cluster have the address {local[0]}, which no other machine reaches: put their real "
-            f"addresses into {VOTERS} of every voter first",
+            f"addresses into peer.listeners and {VOTERS} of every voter first",
             ExitCode.CONFLICT,
         )
     is_encrypted = any(one["security_protocol"].endswith("SSL") for one in found.get("listeners", ()))
-    return JoinedCluster(found["cluster_id"], at, brokers, shared, address, is_encrypted)
+    stated = {name: value for name, value in _stated(configs).items() if name in OF_CONTROLLERS}
+    return JoinedCluster(found["cluster_id"], at, brokers, shared, address, is_encrypted, stated, can_change)
+
+
+def _configs_of(client: HttpClient, broker_id: int) -> list[Any]:
+    try:
+        return client.get_list(f"{CLUSTER}/brokers/{broker_id}/configs")
+    except RequestFailure as failure:
+        if failure.exit_code is ExitCode.NOT_FOUND:  # the first release
+            return []
+        raise
 
 
 def _shared(client: HttpClient) -> dict[str, str] | None:
@@ -103,10 +133,14 @@ def _shared(client: HttpClient) -> dict[str, str] | None:
     if not topics:
         return None
     path = f"{CLUSTER}/topics/{segment(topics[0]['topic_name'])}/configs"
+    return {name: value for name, value in _stated(client.get_list(path)).items() if name in SHARED}
+
+
+def _stated(configs: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """The values that a node's file gives to these settings."""
     return {
         config["name"]: one["value"]
-        for config in client.get_list(path)
-        if config["name"] in SHARED
+        for config in configs
         for one in config["synonyms"]
         if one["source"] == "STATIC_BROKER_CONFIG"
     }
@@ -139,12 +173,14 @@ def _missing_lines(config_file: Path, cluster: JoinedCluster) -> list[str]:
             f"{config_file}: cluster.id={found['cluster.id']}, but the cluster that answers is {cluster.cluster_id}",
             ExitCode.CONFLICT,
         )
-    if VOTERS in found and _voters(found[VOTERS]) != dict(cluster.voters):
+    if VOTERS in found and not cluster.can_change_voters and _voters(found[VOTERS]) != dict(cluster.voters):
         raise Failure(
             f"{config_file}: {VOTERS}={found[VOTERS]}, but the cluster has {cluster.voters_text}: correct the file",
             ExitCode.CONFLICT,
         )
     learned = {"cluster.id": cluster.cluster_id, VOTERS: cluster.voters_text, **(cluster.shared or {})}
+    if not _has_joined(config_file):
+        learned |= {"process.roles": "broker,controller", **cluster.of_controllers}
     return [f"{key}={value}" for key, value in learned.items() if key not in found]
 
 
@@ -173,6 +209,7 @@ def _initial_lines(config_file: Path, cluster: JoinedCluster, settings: Sequence
     defaults = {
         "node.id": node_id,
         "cluster.id": cluster.cluster_id,
+        "process.roles": "broker,controller",
         VOTERS: cluster.voters_text,
         "peer.listeners": format_endpoint(host, peer),
         "http.listeners": f"http://{format_endpoint(host, http)}",
@@ -180,6 +217,7 @@ def _initial_lines(config_file: Path, cluster: JoinedCluster, settings: Sequence
         "node.directory": ".",
         "log.dirs": "data",
         **(cluster.shared or {}),
+        **cluster.of_controllers,
     }
     return [f"{key}={value}" for key, value in (defaults | given).items()]
 
@@ -193,7 +231,8 @@ def _check(config_file: Path, cluster: JoinedCluster, settings: Sequence[str]) -
         identity = read_meta_properties(config.node_directory)
     except ConfigError as error:
         raise Failure(str(error), ExitCode.USAGE) from None
-    if config.is_voter:
+    may_be_voter = cluster.can_change_voters and (identity is not None or not cluster.brokers.get(config.node_id))
+    if config.node_id in cluster.voters and not may_be_voter:
         raise Failure(
             f"node {config.node_id} is a voter of the cluster, and --join is for other nodes; for a voter that lost "
             "its directory: kraft node --format",

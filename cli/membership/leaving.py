@@ -1,6 +1,6 @@
 """Removes nodes of this machine from their cluster: drains, stops and unregisters them, then deletes their folders.
 
-Invariant: a folder is deleted only after the cluster has no replica on the node and has unregistered it. An interrupted
+Invariant: a folder is deleted only after the node has neither a replica nor a vote, and is unregistered. An interrupted
 removal can be repeated.
 """
 
@@ -11,8 +11,10 @@ from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.login import chosen_access
+from cli.client.voters import QUORUM, can_change_voters, release_votes, voter_ids
 from cli.local import node_process
-from cli.local.data_directory import LocalCluster, LocalNode, delete_node, exclusive, require_cluster
+from cli.local.data_directory import LocalCluster, LocalNode, delete_node, exclusive, require_cluster, write_cluster
+from cli.local.formation import with_contacts
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.rendering import nodes_text
@@ -26,23 +28,27 @@ def remove_nodes(
     stop_timeout_s: float,
     throttle: int | str | None,
 ) -> None:
-    """Remove the nodes from the cluster; their replicas move to the other brokers."""
-    if voters := [node.node_id for node in nodes if node.is_voter]:
-        raise Failure(
-            f"{nodes_text(voters)} in the metadata quorum, whose voters are fixed: only nodes that were added "
-            "can be removed",
-            ExitCode.CONFLICT,
-        )
+    """Remove the nodes from the cluster; their replicas and votes move to the other nodes."""
+    if len(nodes) == len(cluster.nodes):
+        raise Failure("a cluster needs a node: to delete it whole, kraft down and kraft purge", ExitCode.CONFLICT)
     others = [node for node in cluster.nodes if node not in nodes]
     servers = local_servers(cluster, others, chosen=chosen_access(invocation))
     client = HttpClient(servers, timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
     try:
         ids = [node.node_id for node in nodes]
+        voting = sorted(set(ids).intersection(voter_ids(client.get(QUORUM))))
+        if not (can_change := can_change_voters(client)) and voting:
+            reason = f"{nodes_text(voting)} in the metadata quorum, whose voters can change after kraft cluster upgrade"
+            raise Failure(reason, ExitCode.CONFLICT)
         registered = {broker["broker_id"] for broker in list_brokers(client)} & {*ids}
         if registered:
             drain_brokers(invocation, client, sorted(registered), throttle=throttle)
+        voters = release_votes(client, ids)
         with exclusive(cluster.directory):
             current = require_cluster(cluster.directory)
+            if can_change:
+                current = with_contacts(current, voters, without=ids)
+                write_cluster(current)
             node_process.stop(nodes, timeout_s=stop_timeout_s)
             for broker_id in sorted(registered):
                 unregister(client, broker_id, timeout_s=client.timeout_s)

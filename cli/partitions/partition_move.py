@@ -31,12 +31,12 @@ from cli.client.cluster_partitions import (
 from cli.client.http_client import CLUSTER, HttpClient
 from cli.completion import complete_topics
 from cli.partitions.plan_file import Plan, read_plan
-from cli.partitions.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 from cli.partitions.reassignment_watch import ReassignmentWatch
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, count, print_rows, size
 from metadata.locations import location_of
+from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 
 THROTTLE: Final = f"{CLUSTER}/replication-throttle"
 NO_THROTTLE: Final = "none"
@@ -139,14 +139,16 @@ def plan(
     leaving: Sequence[int] = (),
     replication_factor: int | None = None,
 ) -> list[Move]:
-    """The moves that put `rows` on the brokers `to` (default: all in service), or take them off `leaving`."""
+    """The moves that put `rows` on `to` (default: all brokers that can take some), or take them off `leaving`."""
     brokers = list_brokers(client)
     check_brokers(brokers, to, must_serve=True)
     check_brokers(brokers, leaving, must_serve=False)
     if both := sorted({*to} & {*leaving}):
         raise Failure(f"{brokers_text(both)} can't be in both --from and --to", ExitCode.USAGE)
     locations = {broker["broker_id"]: location_of(broker["rack"], broker["peer"]["host"]) for broker in brokers}
-    candidates = list(to) or [broker["broker_id"] for broker in brokers if in_service(broker)]
+    candidates = list(to) or [
+        broker["broker_id"] for broker in brokers if in_service(broker) and not broker.get("is_drained")
+    ]
     partitions = [_placement(row) for row in rows]
     try:
         if not leaving:

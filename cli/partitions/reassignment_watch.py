@@ -12,11 +12,11 @@ import click
 
 from cli.client.cluster_partitions import Row, list_brokers, list_partitions, reassignments, target_of
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.partitions.reassignment_plan import Move
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import count, nodes_text
+from metadata.reassignment_plan import Move
 
 POLL_MIN_S: Final = 0.05
 POLL_MAX_S: Final = 1.0

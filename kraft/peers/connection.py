@@ -43,10 +43,10 @@ class ConnectionOwner(Protocol):
 
     def on_open(self, connection: "PeerConnection") -> bool: ...
     def own_hello(self) -> Hello: ...
-    def refusal_of(self, connection: "PeerConnection", hello: Hello) -> str | None: ...
+    def refusal_of(self, connection: "PeerConnection", hello: Hello) -> Refusal | None: ...
     def on_established(self, connection: "PeerConnection") -> None: ...
     def on_frame(self, connection: "PeerConnection", kind: FrameKind, value: Any) -> None: ...
-    def on_refusal(self, connection: "PeerConnection", reason: str) -> None: ...
+    def on_refusal(self, connection: "PeerConnection", refusal: Refusal) -> None: ...
     def on_lost(self, connection: "PeerConnection") -> None: ...
 
 
@@ -157,14 +157,14 @@ class PeerConnection(asyncio.Protocol):
         elif isinstance(value, Hello):
             self._on_hello(value)
         elif isinstance(value, Refusal) and self.is_dialer:
-            self._give_up(value.reason)
+            self._give_up(value)
         else:
             raise FrameError("sent a frame before its hello")
 
     def _on_hello(self, hello: Hello) -> None:
-        reason = self._owner.refusal_of(self, hello)
-        if reason is not None:
-            self._refuse(reason)
+        refusal = self._owner.refusal_of(self, hello)
+        if refusal is not None:
+            self._refuse(refusal)
             return
         if self._deadline is not None:
             self._deadline.cancel()
@@ -174,21 +174,21 @@ class PeerConnection(asyncio.Protocol):
             self.send(encode_frame(FrameKind.HELLO, self._owner.own_hello()))
         self._owner.on_established(self)
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse(self, refusal: Refusal) -> None:
         assert self._transport is not None
         if self.is_dialer:
-            self._give_up(reason)
+            self._give_up(refusal)
             return
-        self._owner.on_refusal(self, reason)
-        self.send(encode_frame(FrameKind.REFUSAL, Refusal(reason=reason)))
+        self._owner.on_refusal(self, refusal)
+        self.send(encode_frame(FrameKind.REFUSAL, refusal))
         self.closed = True  # ignore what the peer sends from here on; the queued refusal is still sent
         if self._deadline is not None:
             self._deadline.cancel()
         self._transport.close()
 
-    def _give_up(self, reason: str) -> None:
+    def _give_up(self, refusal: Refusal) -> None:
         self.refused = True
-        self._owner.on_refusal(self, reason)
+        self._owner.on_refusal(self, refusal)
         self.close()
 
     def _hello_overdue(self) -> None:

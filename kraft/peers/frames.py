@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from kraft.raft_messages import RaftMessage, lacks_keys
+from kraft.voter_set import Address, Lineage, VoterSet
 
 PROTOCOL_VERSION: Final = 1
 OLDEST_PROTOCOL_VERSION: Final = 1
@@ -40,6 +41,21 @@ class FrameKind(IntEnum):
     RAFT = 5
 
 
+class Introduction(msgspec.Struct, frozen=True, array_like=True):
+    """What a node says about itself and its quorum. It sends a new hello whenever that changes."""
+
+    address: Address
+    may_vote: bool
+    process_id: bytes
+    """Random for each start."""
+    lineage: Lineage | None
+    """None while its log is empty."""
+    voters: VoterSet | None
+    """The last set that it has applied; None until the voters are in the log."""
+    moved: dict[int, Address] = {}
+    """Those voters that it has found at another address, so that they find each other too."""
+
+
 class Hello(msgspec.Struct, frozen=True, array_like=True):
     """The first frame of both sides: the sender's node, cluster and directory."""
 
@@ -50,19 +66,33 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     node_id: int
     directory_id: bytes
     voters: tuple[int, ...]
+    """Those of its configuration."""
+    introduction: Introduction | None = None
+    """Older releases send none, and skip it."""
+
+    @property
+    def lineage(self) -> Lineage | None:
+        return Lineage() if self.introduction is None else self.introduction.lineage
+
+    @property
+    def logged_voters(self) -> VoterSet | None:
+        return None if self.introduction is None else self.introduction.voters
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True):
     """The accepting side's answer to a hello that it refuses, before it closes the connection."""
 
     reason: str
+    node_id: int | None = None
+    lineage: Lineage | None = None
+    """With `node_id`, of the refusing node if the lineage is the reason. Older releases skip both."""
 
 
 class Channel(IntEnum):
     """The part of a node that handles a request."""
 
     NODE = 0  # the handler on the node's loop (admin forwarding, heartbeats, registration)
-    METADATA_LOG = 1  # a voter's quorum thread, which serves the log to observers
+    METADATA_LOG = 1  # a voter's quorum thread, which serves the log to observers until the voters are in the log
     FORMATION = 2  # a voter that is not formatted yet
 
 
@@ -120,12 +150,24 @@ def refusal_reason(hello: Hello, *, own: Hello, dialed: int | None) -> str | Non
             f"dialed node {dialed}, reached node {hello.node_id}: check controller.quorum.voters",
         ),
         (
-            hello.voters != own.voters,
+            hello.voters != own.voters and hello.logged_voters is None and own.logged_voters is None,
             f"controller.quorum.voters differ: {hello.voters} at node {hello.node_id}, {own.voters} at {own.node_id}",
         ),
         (hello.node_id < 0 or len(hello.directory_id) != 16, "its node id or directory id is malformed"),
     )
     return next((reason for is_wrong, reason in checks if is_wrong), None)
+
+
+def lineage_conflict(hello: Hello, *, own: Hello) -> str | None:
+    """Why two nodes of one cluster are not of one quorum (V9), for the operator, or None."""
+    if own.lineage is None or hello.lineage is None or not own.lineage.conflicts_with(hello.lineage):
+        return None
+    (older, older_id), (newer, newer_id) = sorted(
+        (one.lineage.generation, one.node_id) for one in (own, hello) if one.lineage
+    )
+    if older == newer:
+        return f"nodes {older_id} and {newer_id} are of two quorums that were formed or recovered apart"
+    return f"node {newer_id} is of a recovered quorum (generation {newer}), node {older_id} of an earlier one"
 
 
 def encode_frame(kind: FrameKind, value: object) -> bytearray:

@@ -1,24 +1,28 @@
 """The peer links of a node: its listener, its dialers, and one connection to each peer.
 
 It implements pysyncobj's `Transport` for the core, and is used on the quorum's loop only. It refuses peers of another
-cluster or voter list, with its own node id, or without a certificate for their node id; and Raft messages of
-non-voters.
+cluster, quorum (V9) or configured voter list, with its own node id, or without a certificate for their node id. Once
+the voters are in the log, it also refuses a second process under the id of a node that still answers, such as a
+restored copy.
 
 Invariants: `send` only queues, and the core calls `flush` after its sync, so no Raft message is sent before the entries
 that it acknowledges are on disk (S16). Neither method delivers messages to the core. A new connection to a peer
-replaces the old one. Of two nodes the same one always dials: the non-voter, else the one with the greater id. Neither a
-full descriptor table nor a slow peer stops the listener.
+replaces the old one. Both nodes of a link dial, since one may not know of the other; the one with the smaller id waits
+a moment first. Neither a full descriptor table nor a slow peer stops the listener.
 """
 
 import asyncio
+import itertools
 import random
 from collections.abc import Callable
 from typing import Any, Final
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import structlog
+from msgspec import structs
 from pysyncobj.transport import Transport
 
+from kraft.peers.addresses import Addresses
 from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
 from kraft.peers.frames import (
     OLDEST_PROTOCOL_VERSION,
@@ -26,19 +30,27 @@ from kraft.peers.frames import (
     FrameError,
     FrameKind,
     Hello,
+    Introduction,
+    Refusal,
     encode_frame,
+    lineage_conflict,
     refusal_reason,
 )
 from kraft.peers.mutual_tls import is_certificate_of, renewed_contexts
 from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
+from kraft.voter_set import Address, Lineage, Peer, VoterSet
 from kraft.voters import Voter
 
 DIAL_TIMEOUT_S: Final = 2.0
 FIRST_RETRY_S: Final = 0.02
 LAST_RETRY_S: Final = 0.5
 REFUSED_RETRY_S: Final = 2.0
+SECOND_DIAL_S: Final = 0.5
+SECOND_DIAL_AT_START_S: Final = 0.05
+"""Shorter at the start, when the other node may not know of this one. Dials that cross cost both links."""
 SETTLED_S: Final = 1.0
+REFUSAL_SHOWN_S: Final = 10.0
 MAX_UNIDENTIFIED: Final = 128
 LISTEN_BACKLOG: Final = 128
 
@@ -57,12 +69,21 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._connected_ids: frozenset[int] = frozenset()
         self._config = config
         self._wake = wake
-        self._voters = {node_id: Voter(node_id) for node_id in config.voters if node_id != config.node_id}
+        self.on_later_generation: Callable[[int, int], None] = lambda _node_id, _generation: None
+        """Called if a node of this quorum, dialed at its own address, is of a later generation."""
+        self._nodes: dict[int, Voter] = {}
+        """The connected nodes that take Raft messages."""
+        self._addresses = Addresses(config.node_id, config.voters)
+        self._introduction = Introduction(config.address, config.may_vote, uuid4().bytes, None, None)
+        self._has_leader = False
+        self._tried: set[int] = set()
+        self._unreached: set[int] = set()
+        """Nodes that were not at their known address when last dialed."""
+        self._conflicts: dict[str, float] = {}
         self._connections: dict[int, PeerConnection] = {}
         self._open: set[PeerConnection] = set()
         self._outbox: dict[PeerConnection, list[bytearray]] = {}
         self._outbox_bytes: dict[PeerConnection, int] = {}
-        self._endpoints: dict[int, tuple[str, int]] = {}
         self._dialers: dict[int, asyncio.Task[None]] = {}
         self._refusals: dict[int | None, str] = {}
         self._server: asyncio.Server | None = None
@@ -84,8 +105,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             ssl_handshake_timeout=DIAL_TIMEOUT_S if self._server_tls else None,
             backlog=LISTEN_BACKLOG,
         )
-        for node_id, (voter_host, voter_port) in self._config.voters.items():
-            self.set_peer_endpoint(node_id, voter_host, voter_port)
+        self._update_dialers()
 
     @property
     def listen_address(self) -> tuple[str, int]:
@@ -140,6 +160,14 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         for connection, frames in outbox.items():
             connection.send(frames[0] if len(frames) == 1 else b"".join(frames))
 
+    def peer(self, node_id: int) -> Peer | None:
+        """What a connected node says about itself; None without a link, and for an older release."""
+        hello = self.hello_of(node_id)
+        introduction = None if hello is None else hello.introduction
+        if introduction is None:
+            return None
+        return Peer(introduction.address, introduction.may_vote, has_logged_voters=introduction.voters is not None)
+
     # -- peers --------------------------------------------------------------------------------------------------
 
     def connection_of(self, node_id: int) -> PeerConnection | None:
@@ -150,47 +178,97 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         """The nodes with an established link; safe to call from any thread."""
         return self._connected_ids
 
-    def set_peer_endpoint(self, node_id: int, host: str, port: int) -> None:
-        """Set a node's address, and start dialing it if this node is the one that dials."""
-        if node_id == self._config.node_id or self._endpoints.get(node_id) == (host, port):
+    def hello_of(self, node_id: int) -> Hello | None:
+        """The last hello of a connected node."""
+        connection = self._connections.get(node_id)
+        return None if connection is None else connection.hello
+
+    @property
+    def has_tried_all(self) -> bool:
+        """Whether every known node was reached, or could not be dialed, since the start."""
+        return self._tried >= self._dialers.keys()
+
+    def conflicts(self) -> tuple[str, ...]:
+        """Why links to nodes of this cluster were refused lately."""
+        since_s = asyncio.get_running_loop().time() - REFUSAL_SHOWN_S
+        self._conflicts = {reason: at_s for reason, at_s in self._conflicts.items() if at_s > since_s}
+        return tuple(sorted(self._conflicts))
+
+    def set_quorum(self, lineage: Lineage | None, *, latest: VoterSet, applied: VoterSet, has_leader: bool) -> None:
+        """Take over what the core knows: dial its voters, and send it to the connected nodes if it has changed."""
+        self._addresses.voters, self._has_leader = latest, has_leader
+        self._introduce(lineage, applied if applied.is_logged else None)
+        self._update_dialers()
+
+    def _introduce(self, lineage: Lineage | None, voters: VoterSet | None) -> None:
+        """Send a new hello on all links if this is news."""
+        peers = (
+            (node_id, one, self.peer(node_id)) for node_id, one in ({} if voters is None else voters.members).items()
+        )
+        moved = {node_id: peer.address for node_id, one, peer in peers if peer and peer.address != one.address}
+        introduction = structs.replace(self._introduction, lineage=lineage, voters=voters, moved=moved)
+        if introduction == self._introduction:
             return
-        self._endpoints[node_id] = (host, port)
-        if node_id not in self._dialers and self._dials(node_id) and not self._stopping:
-            dialer = asyncio.get_running_loop().create_task(self._keep_connected(node_id))
-            self._dialers[node_id] = dialer
+        self._introduction = introduction
+        frame = encode_frame(FrameKind.HELLO, self.own_hello())
+        for connection in list(self._connections.values()):
+            if self.peer(connection.node_id) is not None:
+                connection.send(frame)
+            self._close_if_of_another_quorum(connection)
+
+    def set_peer_endpoint(self, node_id: int, host: str, port: int) -> None:
+        """Set the address under which a node is registered, and dial it."""
+        self._addresses.registered[node_id] = (host, port)
+        self._update_dialers()
 
     def forget_peer(self, node_id: int) -> None:
-        """Stop dialing a node that left the cluster; voters are never forgotten."""
-        if node_id in self._config.voters:
-            return
-        self._endpoints.pop(node_id, None)
-        dialer = self._dialers.pop(node_id, None)
-        if dialer is not None:
-            dialer.cancel()
+        """Stop dialing a node that left the cluster, unless it is a voter."""
+        self._addresses.registered.pop(node_id, None)
+        self._update_dialers()
 
-    def _dials(self, node_id: int) -> bool:
-        own_is_voter, other_is_voter = (each in self._config.voters for each in (self._config.node_id, node_id))
-        if own_is_voter != other_is_voter:
-            return other_is_voter
-        return self._config.node_id > node_id
+    def _update_dialers(self) -> None:
+        if self._server is None or self._stopping:
+            return
+        node_ids = self._addresses.node_ids(has_leader=self._has_leader)
+        for node_id in node_ids - self._dialers.keys():
+            self._dialers[node_id] = asyncio.get_running_loop().create_task(self._keep_connected(node_id))
+        for node_id in self._dialers.keys() - node_ids:
+            self._dialers.pop(node_id).cancel()
 
     async def _keep_connected(self, node_id: int) -> None:
         loop, retry_s = asyncio.get_running_loop(), FIRST_RETRY_S
+        turns = itertools.count()
+        if self._config.node_id < node_id:
+            await asyncio.sleep(SECOND_DIAL_AT_START_S)
         while True:
-            begun_s = loop.time()
-            connection = await self._dial(node_id, *self._endpoints[node_id])
+            begun_s, addresses = loop.time(), self._addresses.to_dial(node_id)
+            address = addresses[next(turns) % len(addresses)]
+            connection = self._connections.get(node_id) or await self._dial(node_id, *address)
+            if connection is not None:
+                await asyncio.shield(connection.finished)
             if connection is not None and connection.hello is not None:
                 # Back off if the link did not last: two processes with one node id replace each other's links.
                 retry_s = FIRST_RETRY_S if loop.time() - begun_s > SETTLED_S else retry_s
-            elif connection is not None and connection.refused:
-                retry_s = REFUSED_RETRY_S
-            elif connection is not None:
-                self._note_refusal(node_id, "it closed the connection before its hello")
+                turns = itertools.count()
+                await asyncio.sleep(0 if self._config.node_id > node_id else SECOND_DIAL_S)
+            elif node_id not in self._connections:
+                self._note_unreached(node_id, address, connection)
+                if connection is not None and connection.refused:
+                    retry_s = REFUSED_RETRY_S / len(addresses)
             await asyncio.sleep(retry_s * random.uniform(0.5, 1.0))  # noqa: S311  # jitter, not a secret
             retry_s = min(retry_s * 2, LAST_RETRY_S)
 
+    def _note_unreached(self, node_id: int, address: Address, connection: PeerConnection | None) -> None:
+        if connection is not None and not connection.refused:
+            self._note_refusal(node_id, "it closed the connection before its hello")
+        if address in self._addresses.known(node_id):
+            self._unreached.add(node_id)
+        if node_id not in self._tried:
+            self._tried.add(node_id)
+            self._wake()
+
     async def _dial(self, node_id: int, host: str, port: int) -> PeerConnection | None:
-        """Connect, and return after the connection has closed; None if it failed."""
+        """Connect; None if that failed."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(DIAL_TIMEOUT_S):
@@ -207,18 +285,15 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         ) as error:  # ValueError, OverflowError: an invalid host name or port
             self._note_refusal(node_id, f"cannot reach {host}:{port}: {error or type(error).__name__}")
             return None
-        try:
-            await asyncio.shield(connection.finished)
-        finally:
-            connection.close()
         return connection
 
     # -- what connections report --------------------------------------------------------------------------------
 
     def on_open(self, connection: PeerConnection) -> bool:
-        """Accept a new socket; False if too many have not sent their hello."""
+        """Accept a new socket; False if too many have not sent their hello, or the dialed node was faster."""
         unidentified = sum(each.hello is None for each in self._open)
-        if self._stopping or (unidentified >= MAX_UNIDENTIFIED and not connection.is_dialer):
+        is_faster = connection.expected_node_id in self._connections
+        if self._stopping or is_faster or (unidentified >= MAX_UNIDENTIFIED and not connection.is_dialer):
             return False
         self._open.add(connection)
         connection.finished.add_done_callback(lambda _: self._open.discard(connection))
@@ -234,14 +309,60 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             node_id=self._config.node_id,
             directory_id=self._config.directory_id.bytes,
             voters=tuple(sorted(self._config.voters)),
+            introduction=self._introduction,
         )
 
-    def refusal_of(self, connection: PeerConnection, hello: Hello) -> str | None:
-        """The reason to refuse a peer, for the operator, or None."""
-        reason = refusal_reason(hello, own=self.own_hello(), dialed=connection.expected_node_id)
-        if reason is None and self._config.tls and not is_certificate_of(connection.certificate, hello.node_id):
-            return f"the certificate does not carry the name node-{hello.node_id}"
-        return reason
+    def refusal_of(self, connection: PeerConnection, hello: Hello) -> Refusal | None:
+        """Why this node refuses a peer, or None."""
+        own = self.own_hello()
+        if (reason := refusal_reason(hello, own=own, dialed=connection.expected_node_id)) is not None:
+            return Refusal(reason)
+        if not self._has_certificate_of(connection, hello.node_id):
+            return Refusal(f"the certificate does not carry the name node-{hello.node_id}")
+        if (reason := lineage_conflict(hello, own=own)) is not None:
+            self._note_conflict(reason)
+            return Refusal(reason, own.node_id, own.lineage)
+        if not connection.is_dialer and self._is_second_process(hello):
+            assert hello.introduction is not None
+            host, port = hello.introduction.address
+            reason = f"a second process, at {host}:{port}, claims to be node {hello.node_id}"
+            if hello.node_id in self._connections:
+                self._note_conflict(reason)
+            return Refusal(reason)
+        return None
+
+    def _has_certificate_of(self, connection: PeerConnection, node_id: int) -> bool:
+        return self._config.tls is None or is_certificate_of(connection.certificate, node_id)
+
+    def _is_second_process(self, hello: Hello) -> bool:
+        """Whether another process has this node's link, or may still answer at the address that the quorum has."""
+        if hello.introduction is None or self._introduction.voters is None:
+            return False
+        if (linked := self.hello_of(hello.node_id)) is not None and linked.introduction is not None:
+            return linked.introduction.process_id != hello.introduction.process_id
+        known = self._addresses.known(hello.node_id)
+        return bool(known) and hello.introduction.address not in known and hello.node_id not in self._unreached
+
+    def _note_conflict(self, reason: str) -> None:
+        if len(self._conflicts) < MAX_UNIDENTIFIED or reason in self._conflicts:
+            self._conflicts[reason] = asyncio.get_running_loop().time()
+
+    def _close_if_of_another_quorum(self, connection: PeerConnection) -> None:
+        assert connection.hello is not None
+        if lineage_conflict(connection.hello, own=self.own_hello()) is not None:
+            connection.close()
+
+    def _take_hello(self, connection: PeerConnection, hello: Hello) -> None:
+        """Take a node's first hello, or a later one with news about its quorum."""
+        if hello.node_id != connection.node_id:
+            raise FrameError(f"node {connection.node_id} sent a hello of node {hello.node_id}")
+        connection.hello = hello
+        self._close_if_of_another_quorum(connection)
+        if hello.introduction is not None and hello.introduction.voters is not None and not connection.closed:
+            self._addresses.on_hello(hello.introduction.voters, hello.introduction.moved)
+            self._introduce(self._introduction.lineage, self._introduction.voters)
+            self._update_dialers()
+        self._wake()
 
     def on_established(self, connection: PeerConnection) -> None:
         """Use a connection after its hello, in place of an older one to the same peer."""
@@ -255,14 +376,17 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._refusals.pop(node_id, None)
         self.directory_ids[node_id] = UUID(bytes=connection.hello.directory_id)
         _log.info("peer connected", peer_id=node_id, address=connection.address, replaced=replaced is not None)
-        if node_id in self._voters:
-            self._onNodeConnected(self._voters[node_id])
-            self._wake()
+        self._tried.add(node_id)
+        self._unreached.discard(node_id)
+        if connection.hello.introduction is not None or node_id in self._config.voters:
+            self._nodes[node_id] = Voter(node_id)
+            self._onNodeConnected(self._nodes[node_id])
+        self._take_hello(connection, connection.hello)
 
     def on_frame(self, connection: PeerConnection, kind: FrameKind, value: Any) -> None:
         """Handle a decoded frame of an established link."""
         if kind is FrameKind.RAFT:
-            voter = self._voters.get(connection.node_id)
+            voter = self._nodes.get(connection.node_id)
             if voter is None:
                 raise FrameError(f"node {connection.node_id} is no voter and sent a raft message")
             self._onMessageReceived(voter, value)
@@ -271,12 +395,24 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             self.requests.on_request(connection, value)
         elif kind is FrameKind.ANSWER:
             self.requests.on_answer(connection, value)
+        elif kind is FrameKind.HELLO and value.introduction is not None:
+            self._take_hello(connection, value)
         else:
             raise FrameError(f"a second {kind.name}")
 
-    def on_refusal(self, connection: PeerConnection, reason: str) -> None:
-        """Log that one side refused the other, once for all retries."""
-        self._note_refusal(connection.expected_node_id, reason)
+    def on_refusal(self, connection: PeerConnection, refusal: Refusal) -> None:
+        """Log that one side refused the other, once for all retries.
+
+        Only a node that this one has dialed itself can report a later generation. A recovered copy of the cluster dials
+        the living nodes too, but these never dial the copy.
+        """
+        node_id, own = connection.expected_node_id, self._introduction.lineage
+        self._note_refusal(node_id, refusal.reason)
+        if node_id is None or node_id != refusal.node_id or refusal.lineage is None or own is None:
+            return
+        self._note_conflict(refusal.reason)
+        if refusal.lineage.generation > own.generation and self._has_certificate_of(connection, node_id):
+            self.on_later_generation(node_id, refusal.lineage.generation)
 
     def on_lost(self, connection: PeerConnection) -> None:
         """Remove an established link that was closed."""
@@ -290,8 +426,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         if self._stopping:
             return
         _log.info("peer disconnected", peer_id=node_id, address=connection.address)
-        if node_id in self._voters:
-            self._onNodeDisconnected(self._voters[node_id])
+        if (node := self._nodes.pop(node_id, None)) is not None:
+            self._onNodeDisconnected(node)
             self._wake()
 
     def _note_refusal(self, node_id: int | None, reason: str) -> None:

@@ -21,6 +21,7 @@ from metadata.applying import (
     broker_entries,
     group_entries,
     history_entries,
+    keeping_entries,
     partition_entries,
     topic_entries,
 )
@@ -42,7 +43,9 @@ from metadata.commands import (
     CreatePartitions,
     CreateTopic,
     DeleteTopic,
+    EndGrowth,
     FenceBroker,
+    MarkBroker,
     Proposal,
     Recover,
     RegisterBroker,
@@ -133,6 +136,8 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
         random_bytes = command.secret if isinstance(command.secret, bytes) else b""
         after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
+    if command.first_voters_count:
+        after = structs.replace(after, first_voters_count=command.first_voters_count)
     delta = Delta(
         metadata_version_changed=True,
         access_changed=access is not image.access,
@@ -184,5 +189,7 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     SetAccessControl: access_entries.set_access_control,
     SetTransactionVersion: _set_transaction_version,
     BeginTimeline: history_entries.begin_timeline,
+    MarkBroker: keeping_entries.mark_broker,
+    EndGrowth: keeping_entries.end_growth,
     Recover: history_entries.recover,
 }

@@ -4,7 +4,7 @@ Invariants: a broker's epoch is the log index of its registration, so it only gr
 (S10); a broker is unfenced only when no partition has it in its in-sync replicas.
 """
 
-from msgspec import structs
+from msgspec import UNSET, UnsetType, structs
 
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
 from metadata.applying.apply_result import ApplyResult
@@ -20,7 +20,7 @@ from metadata.commands import (
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import Broker, Image
+from metadata.image import OPERATIONS_METADATA_VERSION, Broker, BrokerMark, Image
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -37,13 +37,20 @@ def register(image: Image, index: int, command: RegisterBroker) -> ApplyResult:
             f"broker {command.broker_id} supports metadata versions up to {command.metadata_version_max}, the cluster "
             f"is at {image.cluster_metadata_version}: run a newer version of this program on it",
         )
-    broker = _new_registration(index, command, existing)
+    broker = structs.replace(_new_registration(index, command, existing), mark=_mark_of(image, existing))
     after = structs.replace(
         image,
         brokers={**image.brokers, broker.broker_id: broker},
         answers={**image.answers, broker.broker_id: AnswerWindow(broker_epoch=index)},
     )
     return ApplyResult(after, _delta(broker.broker_id), RegistrationAnswer(index=index, broker_epoch=index))
+
+
+def _mark_of(image: Image, existing: Broker | None) -> BrokerMark | UnsetType:
+    """The mark of a broker that registers."""
+    if existing is not None:
+        return UNSET if existing.mark == "lost" else existing.mark
+    return "new" if image.topics and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION else UNSET
 
 
 def _new_registration(index: int, command: RegisterBroker, existing: Broker | None) -> Broker:

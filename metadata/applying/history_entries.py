@@ -7,7 +7,7 @@ from hashlib import sha256
 from typing import Final
 from uuid import UUID
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from metadata.answers import AnswerWindow, Done
 from metadata.applying.apply_result import ApplyResult
@@ -85,4 +85,4 @@ def _recovered_topic(topic: Topic, recovered: RecoveredTopic, epoch_step: int) -
         )
         for before, (replicas, eligible) in zip(topic.partitions, recovered.partitions, strict=False)
     )
-    return structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :])
+    return structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET)

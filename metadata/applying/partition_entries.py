@@ -15,6 +15,7 @@ from msgspec import structs
 from metadata import bounds
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.keeping_entries import with_moves
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
 from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition
@@ -26,6 +27,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     changed: dict[UUID, set[int]] = {}
     unclean_epochs: dict[UUID, dict[int, int]] = {}
     refusals: list[PartitionRefusal] = []
+    moves: list[PartitionChange] = []
     for change in command.changes:
         try:
             current = partition_of(image, change.topic_id, change.partition)
@@ -41,6 +43,8 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         if change.unclean and _may_have_two_histories(image, current):
             unclean_epochs.setdefault(change.topic_id, {})[change.partition] = state.leader_epoch
         changed.setdefault(change.topic_id, set()).add(change.partition)
+        if change.placement is not None:
+            moves.append(change)
     answer = PartitionsChanged(
         index=index, changed=len(command.changes) - len(refusals), refusals=(*command.refused, *refusals)
     )
@@ -51,9 +55,13 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     for topic_id, epochs in unclean_epochs.items():
         earlier = topics[topic_id].unclean_epochs or {}
         topics[topic_id] = structs.replace(topics[topic_id], unclean_epochs={**earlier, **epochs})
+    after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
+    if moves:
+        after = with_moves(image, after, command, moves)
     return ApplyResult(
-        structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle),
+        after,
         Delta(
+            changed_brokers=frozenset(b for b, one in after.brokers.items() if one is not image.brokers[b]),
             changed_partitions={t: frozenset(indexes) for t, indexes in changed.items()},
             replication_throttle_changed=throttle != image.replication_throttle_bytes_per_s,
         ),

@@ -41,6 +41,7 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
         name=command.name,
         partitions=_partitions(image, command, first_partition=0),
         configs=command.configs,
+        grows=command.grows,
     )
     dotted = image.dotted_names
     after = structs.replace(

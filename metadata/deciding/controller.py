@@ -8,7 +8,7 @@ Every proposal has preconditions, so it is harmless when repeated, late, or made
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from uuid import UUID
 
 from msgspec import structs
@@ -35,6 +35,7 @@ from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import judge
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image
+from metadata.keeping import KeepingSettings, growing_factor, keeping_settings
 from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
@@ -55,6 +56,8 @@ class ControllerSettings:
     leader_imbalance_per_broker_percentage: int
     """Preferred leaders are elected for a broker if other brokers lead more of its preferred partitions than this."""
     topics: TopicPolicy
+    keeping: Mapping[str, str] = field(default_factory=dict)
+    """The settings of the controller's file, as text, for `keeping_settings`."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -86,6 +89,8 @@ class Controller:
         self._balanced_ms = 0
         self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
+        self.voters_count: Callable[[], int] = lambda: 1
+        """How many voters the quorum has; the driver sets it."""
         self.hold = Hold(settings.session_timeout_ms)
 
     def activate(self, image: Image, now_ms: int, silent_since_ms: Mapping[int, int] | None = None) -> None:
@@ -231,18 +236,34 @@ class Controller:
         if first is not None:
             return first
         self.hold.check(now_ms)
-        context = DecisionContext(
+        decision = decide(request, self.context(image, now_ms, new_id=new_id))
+        if not isinstance(decision, Command):
+            return decision
+        check_command(image, decision)
+        return Proposal(command=decision, command_id=command_id)
+
+    def context(self, image: Image, now_ms: int, *, new_id: UUID) -> DecisionContext:
+        """What a decision depends on."""
+        wanted_voters = self.keeping_settings(image).wanted_voters
+        return DecisionContext(
             image=image,
             usable_brokers=self.usable_brokers(image, now_ms),
             policy=self._settings.topics,
             new_id=new_id,
             full_brokers=self._full_brokers(),
+            growing_factor=growing_factor(image, wanted_voters=wanted_voters, voters_count=self.voters_count()),
         )
-        decision = decide(request, context)
-        if not isinstance(decision, Command):
-            return decision
-        check_command(image, decision)
-        return Proposal(command=decision, command_id=command_id)
+
+    def keeping_settings(self, image: Image) -> KeepingSettings:
+        return keeping_settings(image, self._settings.keeping)
+
+    def disk_percents(self) -> dict[int, int]:
+        """How full each broker has last reported its fullest disk to be."""
+        return {b: one.report.disk_percent or 0 for b, one in self._sessions.items() if one.report is not None}
+
+    def balance_soon(self) -> None:
+        """Elect preferred leaders at the next tick, not only after the interval."""
+        self._balanced_ms = -self._settings.leader_imbalance_check_interval_ms
 
     def usable_brokers(self, image: Image, now_ms: int) -> tuple[int, ...]:
         """The brokers that may get new partitions: in service, with a live session."""
@@ -265,7 +286,8 @@ class Controller:
         if self._upgraded_ms is not None and now_ms - self._upgraded_ms < self._settings.proposal_retry_ms:
             return None
         self._upgraded_ms = now_ms
-        return Proposal(command=raise_version(image, LATEST_METADATA_VERSION, secret=new_id().bytes))
+        command = raise_version(image, LATEST_METADATA_VERSION, secret=new_id().bytes)
+        return Proposal(command=structs.replace(command, first_voters_count=self.voters_count()))
 
     def tick(self, image: Image, now_ms: int) -> list[Proposal]:
         """The proposals that are due, in order. Call it about every 100 ms, after a heartbeat, and after an image with

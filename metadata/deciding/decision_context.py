@@ -19,7 +19,7 @@ class TopicPolicy:
     default_partitions_count: int
     """Kafka's `num.partitions`."""
     default_replication_factor: int
-    """Kafka's `default.replication.factor`."""
+    """Kafka's `default.replication.factor`, or `keeping.GROWING`."""
     max_partitions_count: int = MAX_PARTITIONS_PER_TOPIC
     """So that a topic fits one command of the metadata log."""
     broker_defaults: Mapping[str, str] = field(default_factory=dict)
@@ -41,8 +41,10 @@ class DecisionContext:
     new_id: UUID
     full_brokers: Collection[int] = ()
     """Brokers that have reported a full disk."""
+    growing_factor: int = 1
+    """The replicas that a growing topic should have now."""
 
-    @property
+    @cached_property
     def locations(self) -> Locations:
         """Where the registered brokers run."""
         return {b.broker_id: location_of(b.rack, b.peer.host) for b in self.image.brokers.values()}

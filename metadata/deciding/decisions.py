@@ -23,6 +23,7 @@ from metadata.commands import (
     CreatePartitions,
     CreateTopic,
     DeleteTopic,
+    MarkBroker,
     PartitionAssignment,
     Proposal,
     SetAccessControl,
@@ -44,7 +45,8 @@ from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread
 from metadata.deciding.stored_topics import new_topic_configs
-from metadata.image import Image, Topic
+from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
+from metadata.keeping import GROWING, GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,
@@ -59,6 +61,7 @@ from metadata.requests import (
     CreateTopicRequest,
     DecidedRequest,
     DeleteTopicRequest,
+    DrainBrokerRequest,
     ElectLeadersRequest,
     LostReplicasRequest,
     ReassignPartitionsRequest,
@@ -93,6 +96,8 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
             return _create_partitions(request, context)
         case UnregisterBrokerRequest():
             return _unregister(request, context.image)
+        case DrainBrokerRequest():
+            return MarkBroker(broker_id=request.broker_id, mark="drained")
         case SetMetadataVersionRequest():
             return decide_version(request, context.image, secret=context.new_id.bytes)
         case SetTransactionVersionRequest():
@@ -145,6 +150,8 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
         assignments=assignments,
         configs=new_topic_configs(request.name, set_configs, context),
     )
+    if request.replicas_assignments is None and _requested_factor(request, context) == GROWING:
+        command = _as_growing(command, context)
     if not request.validate_only:
         return command
     encode_proposal(Proposal(command=command))
@@ -157,9 +164,25 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     )
 
 
+def _requested_factor(request: CreateTopicRequest, context: DecisionContext) -> int:
+    return _or_default(request.replication_factor, context.policy.default_replication_factor)
+
+
+def _as_growing(command: CreateTopic, context: DecisionContext) -> CreateTopic:
+    """A topic that gets more replicas later, or one that has them all and needs two of them for a write."""
+    if len(command.assignments[0].replicas) < GROWN_REPLICAS:
+        can_mark = context.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        return structs.replace(command, grows=True) if can_mark else command
+    if topic_configs.MIN_IN_SYNC in context.topic_defaults:
+        return command
+    minimum = {topic_configs.MIN_IN_SYNC: str(GROWN_MIN_IN_SYNC_REPLICAS)}
+    return structs.replace(command, configs={**minimum, **command.configs})
+
+
 def _place_replicas(request: CreateTopicRequest, context: DecisionContext) -> tuple[PartitionAssignment, ...]:
     count = _or_default(request.partitions_count, context.policy.default_partitions_count)
-    factor = _or_default(request.replication_factor, context.policy.default_replication_factor)
+    factor = _requested_factor(request, context)
+    factor = context.growing_factor if factor == GROWING else factor
     _check_partitions_count(count, context.policy)
     _check_replication_factor(factor, context)
     start, shift = _random_start_and_shift(context)

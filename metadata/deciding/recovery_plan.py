@@ -1,5 +1,7 @@
 """Plans `kraft quorum recover`: the commands that let older metadata go on with the logs that the nodes have (S22).
 
+That is metadata from a backup, or what the survivors of a lost majority have.
+
 The in-sync replicas of older metadata mean nothing, so the longest log of each partition becomes its only eligible
 leader. Epochs and producer ids rise far beyond all that the nodes have seen, since nodes that are down may have seen
 more. A move that was under way is given up. Pure.
@@ -11,15 +13,27 @@ from itertools import islice
 from typing import Annotated, Final, NamedTuple
 from uuid import UUID
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from metadata import bounds
-from metadata.commands import Recover, RecoveredTopic
+from metadata.applying.apply import apply
+from metadata.applying.history_entries import with_timeline
+from metadata.broker_reports import Brokers
+from metadata.commands import Proposal, Recover, RecoveredTopic
 from metadata.deciding.controller import registration_of
-from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, BrokerIds, Image, Partition, Topic
+from metadata.image import (
+    EPOCH_STEP,
+    LATEST_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    Image,
+    Partition,
+    Topic,
+)
 from metadata.requests import RegistrationRequest
 
 PRODUCER_ID_STEP: Final = 2**32
+GENERATION_PRODUCER_ID_STEP: Final = 2**40
+"""A lost majority may have run on, and each of its controllers skips up to 2^30 ids."""
 INDEX_STEP: Final = 10_000
 """More entries than a voter keeps with its default settings: every voter replaces the commands of the recovery by a
 snapshot, which older releases can read."""
@@ -57,12 +71,18 @@ class UnknownTopic(Struct, frozen=True, kw_only=True):
 class RecoveryReport(Struct, frozen=True, kw_only=True, tag="recovery_report"):
     """What a recovery does, for the operator."""
 
-    node_ids: BrokerIds
-    silent_node_ids: BrokerIds
+    node_ids: Brokers
+    silent_node_ids: Brokers
     partitions_count: bounds.CountField
     partitions_without_log_count: bounds.CountField
     unknown_topics_count: bounds.CountField
     unknown_topics: Annotated[tuple[UnknownTopic, ...], Meta(max_length=NAMED_TOPICS_MAX)]
+    partitions_behind_count: bounds.CountField = 0
+    """Those whose longest log was not in sync by this metadata."""
+    generation: bounds.CountField | None = None
+    """The quorum's new generation, if it has lost its majority."""
+    was_done: bool = False
+    """An earlier command has done this recovery; the counts are not known."""
 
 
 class RecoveryPlan(NamedTuple):
@@ -104,11 +124,38 @@ def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
         ),
         unknown_topics_count=len(unknown),
         unknown_topics=tuple(islice(unknown, NAMED_TOPICS_MAX)),
+        partitions_behind_count=sum(_is_behind(image.partition(*key), logs) for key, logs in holders.items()),
     )
     indexes_ahead = max([0, *(position.index - image.applied_index for position in positions)])
     has_older_readers = image.cluster_metadata_version < OPERATIONS_METADATA_VERSION
     is_complete = not report.silent_node_ids and not has_older_readers
     return RecoveryPlan(commands, indexes_ahead + (0 if is_complete else INDEX_STEP), report)
+
+
+def next_generation(image: Image, plan: RecoveryPlan, *, index: int, timeline_id: UUID, secret: bytes) -> Image:
+    """The first image of a quorum that was recovered from a lost majority, with the plan applied from `index` on (V10).
+
+    The new secret keeps brokers of the former quorum from fetching and calling here (V9). The silent brokers can return
+    with this release only, so they do not hold up an upgrade.
+    """
+    if image.timelines:
+        image = with_timeline(image, timeline_id)
+    for at, command in enumerate(plan.commands, start=index):
+        image = apply(image, at, Proposal(command=command)).image
+    lost = {
+        one: structs.replace(image.brokers[one], mark="lost", metadata_version_max=LATEST_METADATA_VERSION)
+        for one in plan.report.silent_node_ids
+    }
+    return structs.replace(
+        image,
+        brokers={**image.brokers, **lost},
+        next_producer_id=image.next_producer_id + GENERATION_PRODUCER_ID_STEP,
+        access=structs.replace(image.access, secret=secret) if image.access.secret else image.access,
+    )
+
+
+def _is_behind(state: Partition | None, holders: Collection[int]) -> bool:
+    return state is not None and {*state.in_sync_replicas, *state.eligible_leader_replicas}.isdisjoint(holders)
 
 
 def _epochs_ahead(image: Image, holders: Holders) -> Iterator[int]:

@@ -28,7 +28,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /share-groups/{group}/records:acquire /share-groups/{group}/records:acknowledge
 """
 SHORT_ANSWERS = """
-    /users:restore /share-groups/{group}/offsets:restore
+    /users:restore /share-groups/{group}/offsets:restore /quorum/voters/{broker_id}
     / /v3/clusters /readyz /quorum /metadata-version /console/{path:.+} /topics/{topic} /topics/{topic}/rates
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment

@@ -10,6 +10,9 @@ from pathlib import Path
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.replication.replica import ACKS_ALL, Replica
+from logstore.inspection import iterate_folder, list_logs
+from logstore.set_aside import places
+from logstore.storage import PosixStorage
 from metadata.image import Partition
 from tests.clusters import RealCluster
 from tests.waiting import until
@@ -43,6 +46,17 @@ async def send(replica: Replica, value: bytes) -> int:
 async def values(replica: Replica) -> list[bytes | None]:
     data = (await replica.fetch(replica.earliest_offset, max_bytes=1 << 20)).slice.data
     return [record.value for batch in iterate_batches(data) for record in batch.records()]
+
+
+def set_aside(directory: Path) -> list[bytes]:
+    storage = PosixStorage()
+    return [
+        record.value
+        for place in places(storage, str(directory))
+        for log in list_logs(storage, place.path)
+        for found in iterate_folder(storage, log.folder)
+        for record in found.batch.records()
+    ]
 
 
 class Three:

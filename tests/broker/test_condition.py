@@ -17,12 +17,15 @@ class ManualClock:
         raise AssertionError("S20")
 
 
+def quorum_with(*connected: int) -> SimpleNamespace:
+    status = SimpleNamespace(voter_ids=[1, *connected], refused_links=())
+    return SimpleNamespace(connected_ids=frozenset(connected), status=lambda: status)
+
+
 def test_a_link_is_reported_once_its_state_has_lasted() -> None:
-    clock, quorum = ManualClock(), SimpleNamespace(connected_ids=frozenset((2,)))
-    image = SimpleNamespace(brokers={1: None, 2: None, 3: None})
-    condition = Condition(
-        1, voters=(1, 2), image=lambda: image, quorum=quorum, session=ControllerSession(6000), clock=clock
-    )
+    clock, quorum = ManualClock(), quorum_with(2)
+    image = SimpleNamespace(brokers={1: None, 2: None, 3: None}, cluster_metadata_version=3)
+    condition = Condition(1, image=lambda: image, quorum=quorum, session=ControllerSession(6000), clock=clock)
 
     def after(ms: int, *connected: int) -> BrokerReport:
         quorum.connected_ids = frozenset(connected)
@@ -43,13 +46,12 @@ def test_a_full_disk_is_reported_from_metadata_version_4_on_and_always_in_the_ow
     image = SimpleNamespace(brokers={1: None}, cluster_metadata_version=3)
     condition = Condition(
         1,
-        voters=(1,),
         image=lambda: image,
-        quorum=SimpleNamespace(connected_ids=frozenset()),
+        quorum=quorum_with(),
         session=ControllerSession(6000),
         clock=ManualClock(),
         full_disks=lambda: disks,
     )
     assert (BrokerReport(), disks) == (condition.report(), condition.view().full_disks)
     image.cluster_metadata_version = 4
-    assert BrokerReport(full_disks=disks) == condition.report()
+    assert BrokerReport(full_disks=disks, disk_percent=0) == condition.report()

@@ -8,6 +8,8 @@ from broker.configuration.config import ConfigError, Listener, load_config
 from broker.configuration.config_keys import KEYS
 from logstore.log_config import LogConfig
 from metadata.broker_settings import OF_TOPICS_ONLY
+from metadata.image import Image
+from metadata.keeping import keeping_settings
 from metadata.topic_configs import TOPIC_CONFIGS
 
 
@@ -267,7 +269,15 @@ def test_a_node_without_a_vote_needs_a_peer_listener():
     assert not config.is_voter
     assert frozenset({"broker"}) == config.roles
     assert ("127.0.0.1", 9103) == config.advertised_peer
-    assert "is not in controller.quorum.voters" in refusal("node.id=2", voters, "process.roles=broker,controller")
+    may_vote = ["node.id=2", voters, "peer.listeners=127.0.0.1:9103", "process.roles=broker,controller"]
+    assert "controller" in load_config(None, {}, may_vote)[0].roles
+
+
+def test_a_file_can_say_what_the_cluster_keeps():
+    lines = ["controller.quorum.wanted.voters=5", "auto.replica.moves=balance", "broker.lost.after.ms=60000"]
+    config, _ = load_config(None, {}, [*lines, "auto.replica.moves.max.disk.percent=50"])
+    assert (5, "balance", 60_000, 50) == keeping_settings(Image.empty("c"), config.stated)
+    assert "expected" in refusal("controller.quorum.wanted.voters=2")
 
 
 def test_ipv6_loopback_is_this_machine():

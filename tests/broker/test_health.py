@@ -137,6 +137,7 @@ def test_a_quorum_without_a_leader_and_an_offline_disk_are_named():
     found = health(cluster(), leader_id=None, disk_reasons=["/data is offline"], view=unreached)
     assert [
         "the metadata quorum has no leader: start more of its voters; node 1 does not reach [2, 3]",
+        "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved",
         "/data is offline",
     ] == found.reasons
     assert not found.healthy

@@ -7,28 +7,25 @@ from uuid import UUID
 
 import pytest
 
-from logstore.inspection import iterate_folder, list_logs
 from logstore.log.damage import mark_damaged
-from logstore.set_aside import places
-from logstore.storage import PosixStorage
 from metadata.requests import ElectLeadersRequest, PartitionName
-from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, Three, leader_on, one, ready, send, three_nodes, values
+from tests.broker.nodes import (
+    FOLLOWS_FOR_LONG,
+    PATIENT,
+    Three,
+    leader_on,
+    one,
+    ready,
+    send,
+    set_aside,
+    three_nodes,
+    values,
+)
 from tests.broker.replication.brokers import values_of
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
-
-
-def set_aside(directory: Path) -> list[bytes]:
-    storage = PosixStorage()
-    return [
-        record.value
-        for place in places(storage, str(directory))
-        for log in list_logs(storage, place.path)
-        for found in iterate_folder(storage, log.folder)
-        for record in found.batch.records()
-    ]
 
 
 async def with_older(alone: RealCluster, folder: str):
@@ -52,9 +49,9 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
     async with alone.running() as node:
         await until(lambda: "kraft quorum recover" in " ".join(node.readiness()))
         assert node.readiness() == node.health().reasons
-        report = await node.recover(dry_run=True, timeout_s=30)
+        report = await node.recovery.recover(lost=None, dry_run=True, timeout_s=30)
         assert (["late"], None) == ([topic.topic_name for topic in report.unknown_topics], node.broker_epoch)
-        await node.recover(dry_run=False, timeout_s=30)
+        await node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
         replica = await leader_on(await ready(node), topic_id)
         await send(replica, b"wednesday")
         assert [b"monday", b"tuesday", b"wednesday"] == await values(replica)
@@ -62,7 +59,7 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
         await until(lambda: node.health().notices)
         assert (True, True) == (node.health().healthy, node.directory_states()[0].set_aside_bytes > 0)
         with pytest.raises(RefusedError, match="nothing to recover"):
-            await node.recover(dry_run=False, timeout_s=30)
+            await node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
         shutil.rmtree(alone.directories[1] / "data" / "set-aside")
         await until(lambda: not node.health().notices)
 

@@ -118,7 +118,7 @@ class FakeReplication:
                 return 200, self.metadata_version
             case ("GET", "/quorum"):
                 voters = [{"node_id": i, "host": host, "port": port} for i, (host, port) in self.voters.items()]
-                return 200, {"leader_id": 1, "voters": voters}
+                return 200, {"node_id": 1, "leader_id": 1, "voters": voters}
             case ("GET", "/readyz"):
                 return (503 if self.unready else 200), {"reasons": self.unready}
             case ("GET", "/health"):

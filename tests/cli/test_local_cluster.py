@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -134,7 +135,7 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
     assert found["cluster_id"] == read_meta_properties(folder).cluster_id
     assert read_formation(folder) is None
     lines = (folder / "server.properties").read_text().splitlines()
-    assert {"process.roles=broker", "num.partitions=3", "log.level=debug"} <= set(lines)
+    assert {"process.roles=broker,controller", "num.partitions=3", "log.level=debug"} <= set(lines)
     voters = [line for line in lines if line.startswith("controller.quorum.voters=")]
     assert voters == [
         line for line in (away / "kraft-data" / "node-1" / "server.properties").read_text().splitlines()
@@ -191,17 +192,15 @@ def test_all_voters_have_the_same_cluster_id_and_know_each_other(kraft, away):
     assert all(formation == formations[0] for formation in formations)
     assert {i.node_id: i.directory_id for i in identities[:3]} == formations[0].voter_directories
     text = (folders[3] / "server.properties").read_text()
-    assert "process.roles=broker\n" in text
+    assert "process.roles=broker,controller\n" in text
     assert "num.partitions=3\n" in text
 
 
-@pytest.mark.parametrize(("nodes", "factor", "minimum"), [(1, 1, 1), (2, 2, 1), (3, 3, 2), (5, 3, 2)])
-def test_default_replication_is_safe_and_writable(kraft, away, nodes, factor, minimum):
+@pytest.mark.parametrize(("nodes", "values"), [(1, ["-1"]), (2, ["2", "1"]), (3, ["3", "2"]), (5, ["3", "2"])])
+def test_default_replication_is_safe_and_writable_and_grows_from_one_node(kraft, away, nodes, values):
     up(kraft, "-n", str(nodes))
     for file in away.glob("kraft-data/node-*/server.properties"):
-        assert {f"default.replication.factor={factor}", f"min.insync.replicas={minimum}"} <= set(
-            file.read_text().splitlines()
-        )
+        assert values == re.findall(r"(?:default.replication.factor|min.insync.replicas)=(.*)", file.read_text())
 
 
 def test_replication_settings_override_the_defaults(kraft, away):
@@ -400,10 +399,11 @@ def test_an_added_node_is_drained_and_removed(kraft, away, answering):
     assert [1, 2, 3] == [node.node_id for node in read_cluster(away / "kraft-data").nodes]
 
 
-def test_a_voter_is_not_removed(kraft, answering):
+def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     up(kraft, "-n", "3")
-    ended = kraft("down", "--node", "2", "--remove")
-    assert (4, True) == (ended.code, "node 2 is in the metadata quorum" in ended.err)
+    answering.metadata_version["version"] = 3
+    ended = kraft("down", "--node", "1", "--remove")
+    assert (4, True) == (ended.code, "node 1 is in the metadata quorum" in ended.err)
     assert 2 == kraft("down", "--remove").code
 
 

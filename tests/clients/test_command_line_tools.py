@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.clients.installation import MissingError, environment_of, java_tools
+from tests.faults.network import setting
 
 pytestmark = pytest.mark.long
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
@@ -84,3 +85,35 @@ def test_acls_are_added_listed_and_removed_with_the_same_options_and_output(run,
     assert ["", *entries, f"Current ACLs for resource {pattern}:"] == listed
     run("kafka-acls", "--remove", "--force", *who)
     assert "" == run("kafka-acls", "--list", "--topic", topic)
+
+
+def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
+    try:
+        java = java_tools()
+    except MissingError as error:
+        pytest.skip(str(error))
+
+    def quorum(*options: str) -> str:
+        tool = [*java, "org.apache.kafka.tools.MetadataQuorumCommand", "--bootstrap-server", cluster.kafka_servers]
+        ended = subprocess.run(
+            [*tool, *options], capture_output=True, text=True, env=environment_of("java"), check=False, timeout=120
+        )
+        assert 0 == ended.returncode, ended.stdout + ended.stderr
+        return ended.stdout
+
+    def described() -> dict[str, list[str]]:
+        return {line.split()[0]: line.split() for line in quorum("describe", "--replication").splitlines()}
+
+    directory_id = described()["3"][1]
+    try:
+        quorum("remove-controller", "--controller-id", "3", f"--controller-directory-id={directory_id}")
+        assert "Observer" == described()["3"][-1]
+        peer, directory = setting(cluster[3], "peer.listeners"), cluster[3].directory
+        (file := directory / "controller.properties").write_text(
+            f"node.id=3\nprocess.roles=controller\nmetadata.log.dir={directory / 'metadata'}\n"
+            f"controller.listener.names=CONTROLLER\nlisteners=CONTROLLER://{peer}\n"
+        )
+        assert directory_id in quorum("--command-config", str(file), "add-controller")
+        assert [1, 2, 3] == [voter["node_id"] for voter in cluster[1].quorum()["voters"]]
+    finally:
+        cluster.kraft("quorum", "keep", "3")

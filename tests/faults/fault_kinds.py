@@ -10,6 +10,7 @@ import contextlib
 import errno
 import random
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -28,6 +29,7 @@ from tests.faults.harness import HEALED_S, Deadline, Node
 from tests.faults.history import Operation
 from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.faults.transactions.workload import TransactionWorkload
+from tests.faults.wiped_voters import WITH_LEAVE
 from tests.waiting import wait_until
 
 CLOCK_JUMPS_MS = (-30 * 86_400_000, -3_600_000, -5_000, 5_000, 3_600_000, 30 * 86_400_000)
@@ -344,6 +346,58 @@ def growth(strike: Strike) -> Iterator[None]:
         _move(strike, before)
 
 
+@contextlib.contextmanager
+def voters(strike: Strike) -> Iterator[None]:
+    """The victim loses its vote, is perhaps killed, and gets its vote back from the cluster."""
+    cluster, count = strike.field.cluster, len(strike.field.nodes)
+    cluster.kraft("quorum", "remove", str(strike.victim.node_id))
+    if strike.chance.random() < 0.5:
+        strike.victim.kill()
+    try:
+        yield
+    finally:
+        strike.field.start_dead()
+        cluster.kraft("quorum", "keep", str(count))
+    _wait_for_voters(strike, sorted(cluster.nodes))
+
+
+@contextlib.contextmanager
+def lost_node(strike: Strike) -> Iterator[None]:
+    """The victim is lost with its disks. The cluster gives its vote and replicas to a new broker, by itself."""
+    cluster, victim, asked = strike.field.cluster, strike.victim, strike.others[0]
+    with strike.field.network.newcomer(cluster) as newcomer:
+        victim.kill()
+        for folder in ("data", "metadata"):
+            shutil.rmtree(victim.directory / folder)
+        _set_lost_after(asked, 1000)
+        yield
+        _wait_for_voters(strike, sorted({*cluster.nodes, newcomer} - {victim.node_id}))
+        path = f"/v3/clusters/-/brokers/{victim.node_id}"
+        wait_until(lambda: not asked.ask(path)["replicas_count"], "the lost replicas are restored", timeout_s=120)
+        _set_lost_after(asked, 900_000)
+        victim.start(WITH_LEAVE)  # a new machine with the old id, to which the new broker is drained
+        strike.field.network.know(strike.field.nodes)
+        victim.wait_ready()
+    _wait_for_voters(strike, sorted(cluster.nodes))
+
+
+def _set_lost_after(node: Node, milliseconds: int) -> None:
+    def is_set() -> bool:
+        with contextlib.suppress(NotSentError, DoubtfulError), node.client(timeout_s=30) as client:
+            path = "/v3/clusters/-/broker-configs/broker.lost.after.ms"
+            return client.request("PUT", path, b'{"value": "%d"}' % milliseconds).status == 204
+        return False
+
+    wait_until(is_set, "broker.lost.after.ms is changed")
+
+
+def _wait_for_voters(strike: Strike, voter_ids: list[int]) -> None:
+    def has_them() -> bool:
+        return voter_ids == [voter["node_id"] for voter in strike.others[0].quorum()["voters"]]
+
+    wait_until(has_them, f"the voters are {voter_ids}", timeout_s=HEALED_S)
+
+
 def _move(strike: Strike, replicas: list[int]) -> None:
     for topic in strike.topics:
         strike.field.cluster.kraft("partition", "move", topic, "--to", ",".join(map(str, replicas)))
@@ -372,9 +426,11 @@ KINDS: dict[str, Kind] = {
     "descriptors": descriptors,
     "rolling": rolling_restart,
     "growth": growth,
+    "voters": voters,
+    "lost": lost_node,
     NOTHING: nothing,
 }
-ALONE = {"growth", "rolling", "corruption", "kill-all", "power-all", NOTHING}
+ALONE = {"growth", "voters", "lost", "rolling", "corruption", "kill-all", "power-all", NOTHING}
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}
 """At most one of these at a time, since each stops the victim's process."""

@@ -35,6 +35,7 @@ class Links:
         voters = []
         for node in cluster.nodes.values():
             peer = self._laid_before(node, "peer.listeners")
+            put_settings(node, {"advertised.peer.listeners": peer})
             voters.append(f"{node.node_id}@{peer}")
         for node in cluster.nodes.values():
             kafka, http = self._laid_before(node, "listeners"), self._laid_before(node, "http.listeners")

@@ -1,17 +1,19 @@
 """One schedule of misfortune per seed, the same on every machine. One seed by hand:
 
-    python -m tests.kraft.fuzz_quorum 1234            # or: a first and a last seed
+    python -m tests.kraft.fuzz_quorum 1234            # or: a first and a last seed; negative ones change the voters
 
 Message loss, reorder, duplication and stragglers; pauses; partitions, also one-way; crashes that lose unsynced bytes,
 also in the middle of a write and right after a vote; processes killed, whose unsynced bytes a later power cut takes;
 disks that fail to sync or are full; voters that lose their disk; two candidates of one term whose voters forget;
-compaction all the time; voter lists of 1, 3 and 5. While it runs: one leader per term, one command per index, on all
+compaction all the time; voter lists of 1, 3 and 5. With a negative seed the voters go into the log, and are added,
+removed and moved all the while, and leaders resign. While it runs: one leader per term, one command per index, on all
 nodes; a barrier sees what was acknowledged before it; no node stops but by its disk. After healing:
 AcknowledgedSurvives.
 """
 
 import random
 import sys
+from uuid import UUID
 
 from kraft.errors import NotLeader, QuorumError
 from kraft.raft_messages import RaftMessage
@@ -264,6 +266,44 @@ class Misfortune:
         return all(node.core and node.core.directories.get(node_id) == newcomer for node in self.cluster.nodes.values())
 
 
+class ChangingVoters(Misfortune):
+    """The same, and an operator who changes the voters all the time."""
+
+    def __init__(self, cluster: SimulatedCluster, chance: random.Random) -> None:
+        super().__init__(cluster, chance)
+        self.calamity_every_s = chance.choice([0.5, 1.0, 3.0])
+        cluster.at(cluster.now + chance.random(), self._operate)
+
+    def _operate(self) -> None:
+        cluster, chance = self.cluster, self.chance
+        if cluster.now >= self.end:
+            return
+        for node in [one for one in cluster.running if one.core.is_leader and one.paused_until <= cluster.now]:
+            node.core.log_voters(UUID(int=chance.getrandbits(128)))
+            node_id, luck = self._some_node(), chance.random()
+            if luck < 0.05:
+                node.core.resign()
+            elif luck < 0.1:
+                cluster.nodes[node_id].port += 100  # at its next start
+            elif self.wiped is None or self._is_settled():
+                cluster.ask_change(node.node_id, node_id, is_voter=node_id not in node.core.voters.members)
+        cluster.at(cluster.now + chance.random() * chance.choice([0.01, 0.2, 0.6]), self._operate)
+
+    def _is_settled(self) -> bool:
+        """Whether all nodes run and have one committed set, with the directories of its voters."""
+        cores = [node.core for node in self.cluster.nodes.values()]
+        if not all(core and core.voters == core.voter_sets.applied == cores[0].voters for core in cores):
+            return False
+        return all(core.has_committed_directory and not core.has_voter_request for core in cores if core.is_voter)
+
+    def _wipe(self) -> None:
+        """No quorum of two outlasts the loss of a disk."""
+        if self._is_settled() and len(self.cluster.core(1).voters.members) >= 3:
+            self.wiped = self._some_node()
+            self.cluster.wipe(self.wiped)
+            self._restart_later(self.wiped)
+
+
 def run_seed(seed: int) -> SimulatedCluster:
     """Run one schedule; errors carry the seed in their notes."""
     chance = random.Random(seed)
@@ -274,15 +314,21 @@ def run_seed(seed: int) -> SimulatedCluster:
         "snapshot_chunk_bytes": chance.choice([1000, 100_000]),
         "snapshot_journal_bytes": chance.choice([100_000, 32 * 1024 * 1024]),
     }
-    with simulated(voters, seed=seed, **settings) as cluster:
+    observers = 6 - voters if seed < 0 else 0
+    with simulated(voters, seed=seed, observers=observers, **settings) as cluster:
         try:
-            misfortune = Misfortune(cluster, chance)
+            misfortune = (ChangingVoters if seed < 0 else Misfortune)(cluster, chance)
             misfortune.run()
             cluster.heal()
+            if seed < 0:
+                cluster.run(4.0)  # for the crashes that were scheduled before the end
+                cluster.heal()
+                cluster.log_voters()
             cluster.converge()
-            if len(cluster.running) < voters:  # a crash that was scheduled before the end has struck since
+            if len(cluster.running) < len(cluster.nodes):  # a crash that was scheduled before the end has struck since
                 cluster.heal()
                 cluster.converge()
+            assert all(node.core.voters == cluster.core(1).voters for node in cluster.running), "V3: two sets of voters"
             cluster.check_acknowledged()
             applied = set(cluster.machine(1).applied)
             assert not applied & misfortune.certainly_not, "applied what was answered with NotLeader"

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from kraft.errors import NotLeader, OutcomeUnknown
-from kraft.observer import Observer
 from kraft.quorum import MetadataQuorum, RaftQuorum
 from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
 from tests.waiting import until
@@ -42,8 +41,7 @@ class ThreadCluster:
         await asyncio.gather(*(member.stop() for member in self.members.values()))
 
     def make(self, node_id: int, machine: RecordingMachine) -> MetadataQuorum:
-        config = self.configs[node_id]
-        return RaftQuorum(config, machine) if config.is_voter else Observer(config, machine)
+        return RaftQuorum(self.configs[node_id], machine)
 
     async def leader(self) -> MetadataQuorum:
         """The member that leads, once its barrier has passed and every running member knows it."""

@@ -32,7 +32,9 @@ def quorum_configs(
             voters={voter_id: addresses[voter_id] for voter_id in voter_ids},
             listen=address,
             directory=str(directory / f"node-{node_id}"),
-            initial_directories={voter_id: directory_id(voter_id) for voter_id in voter_ids},
+            initial_directories={voter_id: directory_id(voter_id) for voter_id in voter_ids}
+            if node_id <= voters
+            else None,
             tls=tls(node_id) if tls else None,
             **settings,
         )

@@ -21,6 +21,7 @@ from kraft.core import Core
 from kraft.errors import QuorumError
 from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage, lacks_keys
+from kraft.voter_set import Peer
 from kraft.voters import Voter
 from tests.kraft.simulated_disk import DiskError, PowerCut, SimulatedDisk
 
@@ -35,6 +36,10 @@ class CommittedIsLostError(AssertionError):
 
 class TwoLeadersError(AssertionError):
     """Two nodes led in one term."""
+
+
+class LeaderIsNoVoterError(AssertionError):
+    """A node leads a set of voters that lacks it (V8)."""
 
 
 class StaleBarrierError(AssertionError):
@@ -91,6 +96,12 @@ class SimulatedTransport(Transport):
         self._queue.append((node.id, _encode(message)))
         return True
 
+    def peer(self, node_id: int) -> Peer | None:
+        node = self._cluster.nodes[node_id]
+        if node.core is None:
+            return None
+        return Peer(node.core.config.address, node.core.config.may_vote, node.core.voter_sets.applied.is_logged)
+
     def flush(self) -> None:
         queue, self._queue = self._queue, []
         for receiver, frame in queue:
@@ -115,6 +126,8 @@ class SimulatedNode:
         self.directory_id = directory_id
         self.disk = disk
         self.is_new = True
+        self.port = node_id
+        self.may_vote = True
         self.core: Core | None = None
         self.machine: RecordingMachine | None = None
         self.transport: SimulatedTransport | None = None
@@ -128,7 +141,7 @@ class SimulatedNode:
 
 
 class SimulatedCluster:
-    def __init__(self, voters: int, *, seed: int = 0, start: bool = True, **settings: Any) -> None:
+    def __init__(self, voters: int, *, seed: int = 0, start: bool = True, observers: int = 0, **settings: Any) -> None:
         self.chance = random.Random(seed)
         self.now = 1000.0
         self.weather = Weather()
@@ -146,11 +159,11 @@ class SimulatedCluster:
         """The errors that may stop a core; any other is a bug."""
         self.on_stop: Callable[[int], None] = lambda _node_id: None
         """Called with the stopped node, at each of its ticks until it is killed."""
-        ids = [UUID(int=self.chance.getrandbits(128)) for _ in range(voters)]
-        self.initial_directories = dict(enumerate(ids, start=1))
+        ids = [UUID(int=self.chance.getrandbits(128)) for _ in range(voters + observers)]
+        self.initial_directories = dict(enumerate(ids[:voters], start=1))
         self.nodes = {
             node_id: SimulatedNode(node_id, directory, SimulatedDisk(self.chance))
-            for node_id, directory in self.initial_directories.items()
+            for node_id, directory in enumerate(ids, start=1)
         }
         if start:
             for node_id in self.nodes:
@@ -159,6 +172,7 @@ class SimulatedCluster:
     # Start, crash and loss of nodes
 
     def config(self, node: SimulatedNode) -> QuorumConfig:
+        is_founder = node.is_new and node.node_id in self.initial_directories
         return QuorumConfig(
             cluster_id="simulated",
             node_id=node.node_id,
@@ -166,7 +180,9 @@ class SimulatedCluster:
             voters={node_id: ("simulated", node_id) for node_id in self.initial_directories},
             listen=("simulated", node.node_id),
             directory="",
-            initial_directories=self.initial_directories if node.is_new else None,
+            initial_directories=self.initial_directories if is_founder else None,
+            advertised=("simulated", node.port),
+            may_vote=node.may_vote,
             **self.settings,
         )
 
@@ -292,6 +308,8 @@ class SimulatedCluster:
             if not isinstance(core.failure, self.bears):
                 raise NodeFailedError(f"node {node.node_id}: {core.failure!r}") from core.failure
             self.on_stop(node.node_id)
+        elif core.is_leader and not core.is_voter:
+            raise LeaderIsNoVoterError(f"node {node.node_id} leads {sorted(core.voters.members)}")
         elif core.is_leader and self.leaders.setdefault(core.term, node.node_id) != node.node_id:
             raise TwoLeadersError(f"nodes {self.leaders[core.term]} and {node.node_id} in term {core.term}")
 
@@ -374,7 +392,8 @@ class SimulatedCluster:
         for node in self.running:
             core = node.core
             assert core is not None
-            followers = sum(n.core is not None and n.core.leader_id == node.node_id for n in self.running)
+            voters = [n.core for n in self.running if n.node_id in core.voters.members]
+            followers = sum(voter is not None and voter.leader_id == node.node_id for voter in voters)
             if core.is_leader and core.is_majority(followers) and core.journal.term_at(core.committed) == core.term:
                 return node.node_id
         return None
@@ -385,6 +404,29 @@ class SimulatedCluster:
         for command in commands:
             self.propose(leader, command)
         self.run_until(lambda: all(name_of(command) in self.acknowledged for command in commands))
+
+    def log_voters(self) -> None:
+        """Write the voters to the log, as the upgrade does, and wait until every running node has applied them."""
+        self.core(self.leader()).log_voters(UUID(int=self.chance.getrandbits(128)))
+        self.run_until(lambda: all(self.core(node.node_id).voter_sets.applied.is_logged for node in self.running))
+
+    def ask_change(self, leader: int, node_id: int, *, is_voter: bool) -> list[object]:
+        """Request a change of the voters; the list gets its index or its error."""
+        outcomes: list[object] = []
+        self.core(leader).change_voter(node_id, is_voter, lambda index, error: outcomes.append(error or index))
+        self.tick_soon(self.nodes[leader])
+        return outcomes
+
+    def change(self, node_id: int, *, is_voter: bool) -> object:
+        """Change the voters as a client does, which asks the next leader too; returns the index or the refusal."""
+        while True:
+            outcomes = self.ask_change(self.leader(), node_id, is_voter=is_voter)
+            self.run_until(outcomes.__len__)
+            if not isinstance(outcomes[0], QuorumError):
+                return outcomes[0]
+
+    def voter_ids(self, node_id: int) -> list[int]:
+        return sorted(self.core(node_id).voters.members)
 
     def heal(self) -> None:
         """Fair weather, all nodes up and awake."""
@@ -431,6 +473,7 @@ class SimulatedCluster:
                 if core is None
                 else f"node {node.node_id}: state {core.state} term {core.term} leader {core.leader_id} "
                 f"log {core.journal.first_index}..{core.journal.last_index} committed {core.committed} "
+                f"voters {sorted(core.voters.members)} "
                 f"applied {core.applied} admitted {core.has_committed_directory} failure {core.failure!r}"
             )
         return "; ".join(lines)

@@ -3,6 +3,7 @@
 import pytest
 
 from kraft.core import UNCOMMITTED_ENTRIES_MAX
+from kraft.core_status import status_of
 from kraft.errors import NotLeader, OutcomeUnknown
 from tests.kraft.peer_messages import Peer, entry
 from tests.kraft.simulated_cluster import NodeFailedError, simulated
@@ -247,9 +248,9 @@ def test_status_has_the_match_index_of_every_voter():
         cluster.commit(*[b"%d" % number for number in range(10)])
         cluster.converge()
         leader = cluster.leader()
-        status = cluster.core(leader).status()
+        status = status_of(cluster.core(leader))
         assert (leader, leader, 0) == (status.node_id, status.leader_id, sum(voter.lag for voter in status.voters))
         assert {status.commit_index} == {voter.match_index for voter in status.voters}
-        assert all(voter.directory_ok and voter.last_heard_ms < 1000 for voter in status.voters)
-        seen_from_a_follower = cluster.core(followers(cluster)[0]).status()
+        assert all(voter.directory_ok and voter.silent_ms < 1000 for voter in status.voters)
+        seen_from_a_follower = status_of(cluster.core(followers(cluster)[0]))
         assert leader == seen_from_a_follower.leader_id

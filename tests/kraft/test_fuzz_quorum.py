@@ -1,4 +1,4 @@
-"""AcknowledgedSurvives (S16), whatever happens to network, processes and disks: seeded schedules (fuzz_quorum.py)."""
+"""Nothing acknowledged is lost (S16, V2, V3), whatever network, processes, disks and voters do (fuzz_quorum.py)."""
 
 import pytest
 
@@ -28,3 +28,17 @@ def test_a_seed_is_the_same_schedule_every_time():
     first, second = run_seed(11), run_seed(11)
     assert first.acknowledged == second.acknowledged
     assert (first.now, first.history, first.leaders) == (second.now, second.history, second.leaders)
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(4, 7),
+        *(pytest.param(range(first, first + CHUNK), marks=pytest.mark.long) for first in range(7, 107, CHUNK)),
+    ],
+    ids=str,
+)
+def test_no_schedule_with_changing_voters_loses_what_was_acknowledged(seeds):
+    clusters = [run_seed(-seed) for seed in seeds]
+    assert sum(len(cluster.acknowledged) for cluster in clusters) > 500
+    assert len({tuple(cluster.voter_ids(1)) for cluster in clusters}) > 1, "the voters must change"

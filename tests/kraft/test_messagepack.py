@@ -5,7 +5,7 @@ from uuid import UUID
 import msgpack
 import pytest
 
-from kraft import log_fetch
+from kraft.fetching import log_fetch
 from kraft.peers.frames import FrameKind, Hello, Request, encode_frame
 from kraft.snapshot import Snapshot
 from kraft.voter_directories import VoterDirectoryChanged, encode_changes
@@ -20,7 +20,7 @@ ONE = UUID(int=1)
     [
         (
             encode_frame(FrameKind.HELLO, Hello("kraft-peer", 1, 1, "c", 1, ONE.bytes, (1, 2, 3)))[FRAME_HEADER_BYTES:],
-            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3]],
+            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3], None],
         ),
         (encode_frame(FrameKind.REQUEST, Request(9, 0, b"\xff"))[FRAME_HEADER_BYTES:], [9, 0, b"\xff"]),
         (log_fetch.encode(log_fetch.FetchLog(7, 500)), [1, 7, 500, [0, 0]]),

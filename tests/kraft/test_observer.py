@@ -6,10 +6,10 @@ import contextlib
 import msgspec
 import pytest
 
-from kraft import observer
 from kraft.errors import NotLeader, OutcomeUnknown
-from kraft.log_fetch import MAX_ANSWER_BYTES, FetchLog, FetchSnapshot, decode_answer, encode
-from kraft.log_server import LogServer
+from kraft.fetching import log_follower
+from kraft.fetching.log_fetch import MAX_ANSWER_BYTES, FetchLog, FetchSnapshot, decode_answer, encode
+from kraft.fetching.log_server import LogServer
 from kraft.peers.frames import Outcome
 from tests.kraft.quorum_clusters import ThreadCluster
 from tests.waiting import until
@@ -99,7 +99,7 @@ async def test_an_observer_follows_the_leader_and_falls_over_to_another_voter(st
 
 
 async def test_an_observer_without_a_voter_has_no_leader(start_cluster, monkeypatch):
-    monkeypatch.setattr(observer, "LEADER_FORGOTTEN_S", 0.3)
+    monkeypatch.setattr(log_follower, "LEADER_FORGOTTEN_S", 0.3)
     cluster = await start_cluster(voters=1, observers=1)
     await cluster.leader()
     await cluster.stop(1)

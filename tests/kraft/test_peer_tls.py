@@ -19,6 +19,10 @@ from tests.kraft.quorum_harness import quorum_configs
 from tests.waiting import until
 
 
+def is_refusal(entry: dict) -> bool:
+    return entry["log_level"] == "warning" and "Connect call failed" not in entry["reason"]
+
+
 @pytest.fixture
 async def linked(tmp_path):
     """linked(tls of node 1, tls of node 2) -> what was logged until both were linked or one was turned away."""
@@ -32,9 +36,7 @@ async def linked(tmp_path):
                 await transport.start()
                 started.append(transport)
             one, two = started
-            await until(
-                lambda: (one.connected_ids() and two.connected_ids()) or any(e["log_level"] == "warning" for e in log)
-            )
+            await until(lambda: (one.connected_ids() and two.connected_ids()) or any(map(is_refusal, log)))
         return two.connected_ids() == {1}, [entry.get("reason", "") for entry in log]
 
     link.started = started

@@ -1,4 +1,4 @@
-"""docs/machines.md, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
+"""docs/machines.md and hosts.md, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
 
 `ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the last release;
 see hosts.sh. Needs root.
@@ -17,14 +17,14 @@ from tests.packaging.wheels import build_wheel
 
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[1]
-PAGE = PROJECT / "docs" / "machines.md"
+PAGES = "".join((PROJECT / "docs" / name).read_text() for name in ("machines.md", "hosts.md"))
 HOSTS = ("kafka1", "kafka2", "kafka3")
 LOGIN = "$(kraft client-config --for librdkafka --with-password --ca-file kraft-hosts/security/ca.pem | grep '^[a-z]')"
 
 
 def commands(heading: str) -> str:
-    """What a section of the page says to type."""
-    section = re.split(rf"^## {re.escape(heading)}$", PAGE.read_text(), maxsplit=1, flags=re.MULTILINE)[1]
+    """What a section of the pages says to type."""
+    section = re.split(rf"^## {re.escape(heading)}$", PAGES, maxsplit=1, flags=re.MULTILINE)[1]
     found = re.findall(r"^```sh\n(.*?)^```$", section.split("\n## ")[0], flags=re.MULTILINE | re.DOTALL)
     assert found, heading
     return "\n".join(found)
@@ -34,7 +34,7 @@ def commands(heading: str) -> str:
 def follow(tmp_path):
     """Runs the lines on the operator's machine; returns what they print."""
 
-    def run(*lines: str, timeout_s: float = 110) -> str:
+    def run(*lines: str, timeout_s: float = 110, hosts: tuple[str, ...] = HOSTS) -> str:
         if reason := why_not():
             pytest.skip(reason)
         story = tmp_path / "story"
@@ -43,7 +43,7 @@ def follow(tmp_path):
         folder.mkdir()
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("KRAFT_", "KAFKA_"))}
         ended = subprocess.run(
-            [*OWN, HERE / "hosts.sh", folder, story, *HOSTS], env=environment, stdin=subprocess.DEVNULL,
+            [*OWN, HERE / "hosts.sh", folder, story, *hosts], env=environment, stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, timeout=timeout_s,
         )  # fmt: skip
         logs = "\n".join(f"{log}:\n{log.read_text()[-2000:]}" for log in folder.glob("*/journal"))
@@ -105,6 +105,47 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
         timeout_s=390,
     )
     assert "each written and read once" in printed
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(follow):
+    def lose(*numbers: int) -> str:
+        return "; ".join(f"kill -9 $(cat $HOSTS/kafka{number}/kraft.pid)" for number in numbers)
+
+    names = "for file in $HOSTS/*/etc/hosts; do text=$(sed -E '{}' $file); echo \"$text\" >$file; done"
+    count = "kraft consume orders --from-beginning | grep -c hello"
+    printed = follow(
+        commands("Install").replace("kafka1,kafka2,kafka3", "kafka1").replace("kafka1 kafka2 kafka3", "kafka1"),
+        "touch kraft_log-0.2.0-py3-none-any.whl",
+        under_load(
+            commands("Grow from one host to three"),
+            "while kraft status | grep Keeping; do sleep 0.5; done",
+            topic="numbers",
+            settings=LOGIN,
+        ),
+        "kraft topic describe orders",
+        lose(1),
+        commands("Another host takes over"),
+        "for number in 2 3 4; do ln -s kafka$number $HOSTS/log$number; done",
+        names.format("s/ kafka([0-9])$/ log\\1/"),  # the old names are gone
+        commands("New addresses"),
+        "kraft quorum status",
+        lose(2, 3),
+        commands("Two of three are lost"),
+        count,
+        "for number in 2 3; do ssh root@log$number systemctl start kraft; done",
+        "until kraft quorum status | grep -c follower | grep -q 2 && kraft status; do sleep 0.5; done",
+        "echo hello | kraft produce orders",
+        count,
+        "kraft quorum status",
+        timeout_s=590,
+        hosts=(*HOSTS, "kafka4"),
+    )
+    assert "each written and read once" in printed
+    assert "ReplicationFactor: 3\tConfigs: min.insync.replicas=2" in printed
+    assert all(f"log{number}:9093" in printed for number in (2, 3, 4))
+    assert re.search(r"^1$.*^2$.*Generation: +1$", printed, re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.long

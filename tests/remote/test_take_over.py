@@ -136,7 +136,7 @@ async def recover_from(site, backup):
     backup.rename(backup.with_name("metadata"))
     started = await site.cluster.start_node(1)
     await until(lambda: "kraft quorum recover" in " ".join(site.node.readiness()))
-    await site.node.recover(dry_run=False, timeout_s=30)
+    await site.node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
     await until(lambda: started.is_ready and not site.node.health().leaderless)
 
 

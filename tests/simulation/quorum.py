@@ -24,6 +24,7 @@ from kraft.status import QuorumStatus, RoleChange, VoterStatus
 from tests.simulation.journal import BEFORE_THE_FIRST, Entry, Journal, continues
 from tests.simulation.network import Network
 from tests.simulation.virtual_loop import OsProcess, VirtualLoop, current_process
+from wire.errors import ErrorCode, RefusedError
 
 ELECTION_S = (0.3, 0.8)
 STALE_LEADER_S = 1.5
@@ -377,7 +378,15 @@ class SimulatedQuorum:
             VoterStatus(voter, "localhost", 1, None, None, None, directory_ok=True) for voter in self._log.voters
         )
         applied = self.last_applied
-        return QuorumStatus(self.node_id, self.term, self.leader_id, applied, applied, 1, applied, 0, voters)
+        return QuorumStatus(
+            self.node_id, self.term, self.leader_id, applied, applied, 1, applied, 0, voters, are_voters_logged=True
+        )
+
+    async def change_voter(self, node_id: int, *, is_voter: bool, timeout_s: float) -> int:
+        raise RefusedError(ErrorCode.INVALID_REQUEST, "the voters of this model are fixed: tests/kraft changes them")
+
+    async def resign(self) -> bool:
+        return False
 
     def on_role_change(self, callback: Callable[[RoleChange], None]) -> None:
         self._role_callbacks.append(callback)

@@ -60,6 +60,7 @@ from wire.messages.offset_delete import OFFSET_DELETE
 from wire.messages.offset_fetch import OFFSET_FETCH
 from wire.messages.offset_for_leader_epoch import OFFSET_FOR_LEADER_EPOCH
 from wire.messages.produce import PRODUCE
+from wire.messages.raft_voters import ADD_RAFT_VOTER, REMOVE_RAFT_VOTER
 from wire.messages.sasl_authenticate import SASL_AUTHENTICATE
 from wire.messages.sasl_handshake import SASL_HANDSHAKE
 from wire.messages.share_acknowledge import SHARE_ACKNOWLEDGE
@@ -104,6 +105,8 @@ _ALL: Final = (
     DESCRIBE_QUORUM,
     DESCRIBE_SHARE_GROUP_OFFSETS,
     DESCRIBE_TOPIC_PARTITIONS,
+    ADD_RAFT_VOTER,
+    REMOVE_RAFT_VOTER,
     DESCRIBE_TRANSACTIONS,
     DESCRIBE_USER_SCRAM_CREDENTIALS,
     ELECT_LEADERS,

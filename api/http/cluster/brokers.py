@@ -22,7 +22,7 @@ from api.http.routing.paths import check_cluster, is_forwarded
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import ASK_TIMEOUT_S, followers_of
 from metadata.image import Broker, Endpoint, Image
-from metadata.requests import UnregisterBrokerRequest
+from metadata.requests import DrainBrokerRequest, UnregisterBrokerRequest
 from wire.errors import RefusedError
 
 
@@ -48,6 +48,8 @@ class BrokerData(Resource, tag="KafkaBroker"):
     """Whether it is out of service: it has stopped, or the controller does not get its heartbeats."""
     is_draining: bool
     """Whether it is shutting down and passes on its leaderships."""
+    is_drained: bool
+    """Whether an operator empties it, so that the cluster gives it neither replicas nor a vote by itself."""
     replicas_count: int
     leaders_count: int
     out_of_sync_replicas_count: int
@@ -121,6 +123,12 @@ async def delete_broker(request: web.Request) -> web.Response:
     return no_content()
 
 
+async def put_drained(request: web.Request) -> web.Response:
+    broker = find_broker(request)
+    await context_of(request).admin(DrainBrokerRequest(broker_id=broker.broker_id))
+    return no_content()
+
+
 class BrokersV2(Answer):
     brokers: list[int]
     """The brokers' ids."""
@@ -157,6 +165,7 @@ def _broker(links: Links, broker: Broker, holdings: Holdings, lags: Lags | None)
         broker_epoch=broker.epoch,
         is_fenced=broker.fenced,
         is_draining=broker.in_controlled_shutdown,
+        is_drained=broker.mark == "drained",
         replicas_count=holdings.replicas[broker_id],
         leaders_count=holdings.leaders[broker_id],
         out_of_sync_replicas_count=holdings.out_of_sync[broker_id],

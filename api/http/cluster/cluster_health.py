@@ -1,59 +1,22 @@
-"""The quorum's state, the cluster's health, and whether this node is alive and ready."""
+"""The cluster's health, and whether this node is alive and ready."""
 
-import contextlib
-import dataclasses
 from typing import Annotated, Final, Literal
 
-import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from api.http.cluster.partition_outcomes import NamedPartition
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import RETRIABLE, ApiError
+from api.http.protocol.errors import RETRIABLE
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.paths import check_cluster
 from metadata.remote.remote_state import RemoteState
 
-LEADER_TIMEOUT_S: Final = 1.0
 NAMED_DEFAULT: Final = 100
 NAMED_MAX: Final = 10_000
-
-
-class VoterData(Answer):
-    """A voter. Only the quorum's leader knows its progress: otherwise that is null."""
-
-    node_id: int
-    host: str
-    port: int
-    match_index: int | None
-    """The last entry of the leader's log that the voter has."""
-    lag: int | None
-    """How many entries it lacks."""
-    last_heard_ms: int | None
-    """The time since its last answer."""
-    directory_ok: bool
-    """Whether it has the metadata directory with which it became a voter."""
-
-
-class QuorumData(Answer, tag_field="kind", tag="KraftQuorum"):
-    """The metadata quorum, as its leader sees it, or else the node that was asked."""
-
-    cluster_id: str
-    node_id: int
-    """The node whose view this is."""
-    term: int
-    leader_id: int | None
-    commit_index: int
-    """The last entry that a majority has."""
-    last_applied: int
-    log_start_index: int
-    log_end_index: int
-    snapshot_index: int
-    voters: list[VoterData]
 
 
 class HealthQuery(Query):
@@ -83,6 +46,8 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     """What is wrong, and what to do about it."""
     notices: list[str]
     """What an operator should know although nothing is wrong now, such as records that are set aside."""
+    keeping: list[str]
+    """What the cluster moves by itself or waits for, and why; and what it needs to outlast the loss of a node."""
     brokers_count: int
     fenced_brokers: list[int]
     draining_brokers: list[int]
@@ -121,21 +86,6 @@ class Readiness(Answer):
     message: str | UnsetType = UNSET
 
 
-async def get_quorum(request: web.Request) -> web.Response:
-    """Return the quorum's state from its leader, which alone knows each voter's progress, or else from this node."""
-    context = context_of(request)
-    check_cluster(context, request)
-    node = context.node
-    leader_id = node.quorum.leader_id
-    leader = None if leader_id is None else node.image.brokers.get(leader_id)
-    if leader is not None and leader_id != node.broker_id and not is_forwarded(request):
-        with contextlib.suppress(ApiError):
-            answer = await context.forwarder.get(leader, "/quorum", timeout_s=LEADER_TIMEOUT_S)
-            return json_reply(msgspec.Raw(answer.body))
-    status = {"cluster_id": node.cluster_id, **dataclasses.asdict(node.quorum.status())}
-    return json_reply(msgspec.convert({"kind": "KraftQuorum", **status}, QuorumData))
-
-
 async def get_health(request: web.Request) -> web.Response:
     """Return all counts, and the first `limit` names of each kind; `GET C/partitions?state=` lists all by page."""
     context = context_of(request)
@@ -152,6 +102,7 @@ async def get_health(request: web.Request) -> web.Response:
             healthy=health.healthy,
             reasons=health.reasons,
             notices=health.notices,
+            keeping=health.keeping,
             brokers_count=len(image.brokers),
             fenced_brokers=health.fenced_brokers,
             draining_brokers=sorted(b.broker_id for b in image.brokers.values() if b.in_controlled_shutdown),

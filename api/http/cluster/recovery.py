@@ -1,9 +1,9 @@
-"""The recovery of a cluster whose metadata is older than its log directories."""
+"""The recovery of a cluster that has lost a majority of its voters, or whose metadata is older than its logs."""
 
-from typing import Final
+from typing import Annotated, Final
 
 from aiohttp import web
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, ApiError
@@ -11,6 +11,8 @@ from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of
 from api.http.routing.paths import check_cluster
+from metadata.bounds import BrokerIdField
+from metadata.broker_reports import NAMED_MAX
 from wire.errors import ErrorCode, RefusedError
 
 TIMEOUT_S: Final = 120.0
@@ -19,6 +21,8 @@ TIMEOUT_S: Final = 120.0
 class RecoveryRequest(Struct, forbid_unknown_fields=True):
     dry_run: bool = False
     """Only report what the recovery would do."""
+    lost_node_ids: Annotated[list[BrokerIdField], Meta(max_length=NAMED_MAX)] | None = None
+    """After the loss of a majority: exactly the nodes that do not answer. A dry run may leave them out."""
 
 
 class UnknownTopicData(Answer):
@@ -42,6 +46,12 @@ class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
     partitions_count: int
     partitions_without_log_count: int
     """Partitions of which no running node has a log; they get no leader now."""
+    partitions_behind_count: int
+    """Partitions of which no running node was in sync: they may lack acknowledged records."""
+    generation: int | None
+    """The quorum's new generation; null if it has not lost its majority."""
+    was_done: bool
+    """An earlier request has done this recovery, and the counts are no longer known."""
     unknown_topics_count: int
     unknown_topics: list[UnknownTopicData]
     """The first of the topics whose folders are set aside."""
@@ -52,7 +62,9 @@ async def recover(request: web.Request) -> web.Response:
     check_cluster(context, request)
     wanted = await json_body_of(request, RecoveryRequest)
     try:
-        report = await context.node.recover(dry_run=wanted.dry_run, timeout_s=TIMEOUT_S)
+        report = await context.node.recovery.recover(
+            lost=wanted.lost_node_ids, dry_run=wanted.dry_run, timeout_s=TIMEOUT_S
+        )
     except RefusedError as refused:
         if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
             raise ApiError(409, EXISTS, refused.message) from None
@@ -65,6 +77,9 @@ async def recover(request: web.Request) -> web.Response:
             silent_node_ids=list(report.silent_node_ids),
             partitions_count=report.partitions_count,
             partitions_without_log_count=report.partitions_without_log_count,
+            partitions_behind_count=report.partitions_behind_count,
+            generation=report.generation,
+            was_done=report.was_done,
             unknown_topics_count=report.unknown_topics_count,
             unknown_topics=[
                 UnknownTopicData(

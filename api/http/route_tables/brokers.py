@@ -54,6 +54,16 @@ def _brokers() -> list[Route]:
             errors={400: "the broker runs, or holds replicas: stop it, or move them to other brokers first"},
         ),
         Route(
+            "PUT",
+            BROKER + "/drained",
+            brokers.put_drained,
+            needs=ALTER_CLUSTER,
+            name="markKraftBrokerDrained",
+            summary="Mark a broker as drained: the cluster gives it neither replicas nor a vote by itself.",
+            about="Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.",
+            answers={204: None},
+        ),
+        Route(
             "GET",
             BROKER + "/partition-replicas",
             broker_replicas.list_replicas,

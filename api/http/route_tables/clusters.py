@@ -1,7 +1,7 @@
 """The cluster: health, quorum, metadata version, users, metrics."""
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, LOGIN, NOTHING
-from api.http.cluster import cluster_health, clusters, metadata_version, recovery, users
+from api.http.cluster import cluster_health, clusters, metadata_version, quorum, recovery, users
 from api.http.metrics import scrape
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import Route
@@ -9,7 +9,7 @@ from metadata.image import LATEST_METADATA_VERSION
 
 
 def routes() -> list[Route]:
-    return [*_clusters(), *_metadata_version(), *_users(), *_node()]
+    return [*_clusters(), *_quorum(), *_keeping(), *_metadata_version(), *_users(), *_node()]
 
 
 def _clusters() -> list[Route]:
@@ -43,28 +43,6 @@ def _clusters() -> list[Route]:
         ),
         Route(
             "GET",
-            CLUSTER + "/quorum",
-            cluster_health.get_quorum,
-            needs=DESCRIBE_CLUSTER,
-            name="getKraftQuorum",
-            summary="Show the metadata quorum: its leader, term, and how far each voter is.",
-            answers={200: cluster_health.QuorumData},
-        ),
-        Route(
-            "POST",
-            CLUSTER + "/quorum:recover",
-            recovery.recover,
-            needs=ALTER_CLUSTER,
-            name="recoverKraftQuorum",
-            summary="Go on with metadata that is older than the log directories.",
-            about="Only while health asks for it. Folders that the metadata lacks are set aside.",
-            body=recovery.RecoveryRequest,
-            example={"dry_run": True},
-            answers={200: recovery.RecoveryData},
-            errors={409: "no running node has newer log directories than the metadata"},
-        ),
-        Route(
-            "GET",
             CLUSTER + "/health",
             cluster_health.get_health,
             needs=DESCRIBE_CLUSTER,
@@ -73,6 +51,85 @@ def _clusters() -> list[Route]:
             about="`GET /v3/clusters/{cluster_id}/partitions?state=` lists all partitions in a state, in pages.",
             query=cluster_health.HealthQuery,
             answers={200: cluster_health.HealthData},
+        ),
+    ]
+
+
+def _quorum() -> list[Route]:
+    changing = {
+        404: "no such node is registered",
+        409: "the change is not possible now, for example because the new voters would have no majority",
+    }
+    return [
+        Route(
+            "GET",
+            CLUSTER + "/quorum",
+            quorum.get_quorum,
+            needs=DESCRIBE_CLUSTER,
+            name="getKraftQuorum",
+            summary="Show the metadata quorum: its leader, term, and how far each node is.",
+            answers={200: quorum.QuorumData},
+        ),
+        Route(
+            "PUT",
+            CLUSTER + "/quorum/voters/{broker_id}",
+            quorum.put_voter,
+            needs=ALTER_CLUSTER,
+            name="addKraftVoter",
+            summary="Make a running node a voter.",
+            about="The cluster no longer keeps the number of its voters by itself. A repeat succeeds.",
+            answers={200: quorum.VoterChangeData},
+            errors=changing,
+        ),
+        Route(
+            "DELETE",
+            CLUSTER + "/quorum/voters/{broker_id}",
+            quorum.delete_voter,
+            needs=ALTER_CLUSTER,
+            name="removeKraftVoter",
+            summary="Take a node's vote away; it stays a broker.",
+            about="The cluster no longer keeps the number of its voters by itself. A repeat succeeds.",
+            answers={200: quorum.VoterChangeData},
+            errors=changing,
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/quorum:recover",
+            recovery.recover,
+            needs=ALTER_CLUSTER,
+            name="recoverKraftQuorum",
+            summary="Go on after the loss of a majority of the voters, or with metadata from a backup.",
+            about="Only while health asks for it. Folders that the metadata lacks are set aside.",
+            body=recovery.RecoveryRequest,
+            example={"dry_run": True},
+            answers={200: recovery.RecoveryData},
+            errors={409: "the cluster needs no recovery, or `lost_node_ids` are not exactly the silent nodes"},
+        ),
+    ]
+
+
+def _keeping() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            CLUSTER + "/keeping",
+            quorum.get_keeping,
+            needs=DESCRIBE_CLUSTER,
+            name="getKraftKeeping",
+            summary="Show how many voters the cluster keeps, and which replicas it moves by itself.",
+            answers={200: quorum.KeepingData},
+        ),
+        Route(
+            "PUT",
+            CLUSTER + "/keeping",
+            quorum.put_keeping,
+            needs=ALTER_CLUSTER,
+            name="updateKraftKeeping",
+            summary="Choose how many voters the cluster keeps, and which replicas it moves by itself.",
+            body=quorum.NewKeeping,
+            example={"replica_moves": "repair"},
+            answers={200: quorum.KeepingData},
+            errors={409: "the cluster's metadata version is below 4"},
         ),
     ]
 

@@ -14,7 +14,7 @@ from api.kafka.context import Caller
 from broker.now_or_later import NowOrLater
 from broker.replication.fetchers import replication_endpoint
 from broker.replication.leader_connection import open_connection
-from kraft.status import QuorumStatus, VoterStatus
+from kraft.status import ObserverStatus, QuorumStatus, VoterStatus
 from metadata.image import Broker
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -28,6 +28,7 @@ from wire.messages.describe_quorum import (
     TopicData,
 )
 from wire.messages.headers import RequestHeader
+from wire.schema import NO_UUID
 
 TOPIC: Final = "__cluster_metadata"
 LISTENER: Final = "CONTROLLER"
@@ -88,23 +89,36 @@ def _answer(caller: Caller, request: DescribeQuorumRequest) -> DescribeQuorumRes
 
 def _partition(status: QuorumStatus, observers: list[int]) -> PartitionData:
     now_ms = time.time_ns() // 1_000_000
+    known = {observer.node_id: observer for observer in status.observers}
     return PartitionData(
         error_message=None,
         leader_id=UNKNOWN if status.leader_id is None else status.leader_id,
         leader_epoch=status.term,
         high_watermark=status.commit_index + 1,
         current_voters=[_voter(status, voter, now_ms) for voter in status.voters],
-        observers=[ReplicaState(broker_id, log_end_offset=UNKNOWN) for broker_id in observers],
+        observers=[_follower(broker_id, known.get(broker_id), now_ms) for broker_id in observers],
     )
 
 
 def _voter(status: QuorumStatus, voter: VoterStatus, now_ms: int) -> ReplicaState:
-    if voter.node_id == status.leader_id == status.node_id:
-        return ReplicaState(voter.node_id, log_end_offset=status.log_end_index + 1, last_caught_up_timestamp=now_ms)
-    last_fetch_ms = UNKNOWN if voter.last_heard_ms is None else now_ms - voter.last_heard_ms
+    if voter.node_id != status.node_id or voter.node_id != status.leader_id:
+        return _follower(voter.node_id, voter, now_ms)
     return ReplicaState(
         voter.node_id,
-        log_end_offset=UNKNOWN if voter.match_index is None else voter.match_index + 1,
+        replica_directory_id=voter.directory_id or NO_UUID,
+        log_end_offset=status.log_end_index + 1,
+        last_caught_up_timestamp=now_ms,
+    )
+
+
+def _follower(node_id: int, follower: VoterStatus | ObserverStatus | None, now_ms: int) -> ReplicaState:
+    if follower is None:
+        return ReplicaState(node_id, log_end_offset=UNKNOWN)
+    last_fetch_ms = UNKNOWN if follower.silent_ms is None else now_ms - follower.silent_ms
+    return ReplicaState(
+        node_id,
+        replica_directory_id=follower.directory_id or NO_UUID,
+        log_end_offset=UNKNOWN if follower.match_index is None else follower.match_index + 1,
         last_fetch_timestamp=last_fetch_ms,
-        last_caught_up_timestamp=UNKNOWN if voter.lag else last_fetch_ms,
+        last_caught_up_timestamp=UNKNOWN if follower.lag else last_fetch_ms,
     )

@@ -1,9 +1,8 @@
 """UpdateFeatures 0-2: change the levels of the cluster's features (KIP-584).
 
 1: validate only. 2: one result for the whole request. `kraft.metadata.version` is the cluster's metadata version, which
-only rises. `transaction.version` rises and falls. `kraft.version` has the one level 0: the configuration defines the
-quorum's voters. The features of groups come with metadata version 4. Kafka's `metadata.version` is refused. As in
-Kafka, one refused update refuses the whole request.
+only rises. `transaction.version` rises and falls. `kraft.version` and the features of groups come with
+metadata version 4. Kafka's `metadata.version` is refused. As in Kafka, one refused update refuses the whole request.
 """
 
 import asyncio
@@ -11,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
-from api.kafka.api_versions import GROUP_FEATURES, METADATA_FEATURE, SUPPORTED_FEATURES, TRANSACTION_FEATURE
+from api.kafka.api_versions import FIXED_FEATURES, METADATA_FEATURE, SUPPORTED_FEATURES, TRANSACTION_FEATURE
 from api.kafka.context import Caller
 from metadata.image import OPERATIONS_METADATA_VERSION, TRANSACTIONS_METADATA_VERSION, Image
 from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
@@ -63,8 +62,8 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
     if METADATA_FEATURE in updates:
         metadata_version = updates[METADATA_FEATURE].max_version_level
         yield SetMetadataVersionRequest(version=metadata_version)
-    for name in GROUP_FEATURES.keys() & updates.keys():
-        level = GROUP_FEATURES[name] if metadata_version >= OPERATIONS_METADATA_VERSION else 0
+    for name in FIXED_FEATURES.keys() & updates.keys():
+        level = FIXED_FEATURES[name] if metadata_version >= OPERATIONS_METADATA_VERSION else 0
         if updates[name].max_version_level != level:
             raise _invalid(f"{name} has level {level}: it comes with `kraft cluster upgrade`, and never falls")
     if (update := updates.get(TRANSACTION_FEATURE)) is not None:

@@ -223,6 +223,7 @@ class FakeNode:
         self.config = SimpleNamespace(
             node_id=broker_id,
             num_partitions=1,
+            stated={},
             topic_defaults=cluster.topic_defaults,
             socket_request_max_bytes=100 << 20,
             advertised_http=Listener("http", "127.0.0.1", 0),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.kafka.api_versions import GROUP_FEATURES
+from api.kafka.api_versions import FIXED_FEATURES
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
@@ -137,10 +137,10 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
 @pytest.mark.parametrize("version", API[ApiKey.UPDATE_FEATURES].versions)
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""
-    answer = await update_features(client, version, kraft_version=0, kraft_metadata_version=4)
+    answer = await update_features(client, version, kraft_version=1, kraft_metadata_version=4)
     assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
     for refused in (
-        {"metadata_version": 30}, {"kraft_version": 1}, {"kraft_version": 0, "made_up": 1}, {"made_up": 0},
+        {"metadata_version": 30}, {"kraft_version": 0}, {"kraft_version": 1, "made_up": 1}, {"made_up": 0},
         {"kraft_metadata_version": 5}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
     ):  # fmt: skip
         answer = await update_features(client, version, **refused)
@@ -176,9 +176,9 @@ async def test_features_are_listed_to_clients_that_can_read_them(client):
     asked = ApiVersionsRequest("test", "1")
     older, newer = [await client.ask(ApiKey.API_VERSIONS, asked, version) for version in (3, 4)]
     assert ["kraft.metadata.version"] == [one.name for one in older.supported_features]
-    assert [*GROUP_FEATURES, "kraft.metadata.version", "kraft.version", "transaction.version"] == [
+    assert [*FIXED_FEATURES, "kraft.metadata.version", "transaction.version"] == [
         one.name for one in newer.supported_features
     ]
-    assert ["kraft.metadata.version", "transaction.version", *GROUP_FEATURES] == [
+    assert ["kraft.metadata.version", "transaction.version", *FIXED_FEATURES] == [
         one.name for one in newer.finalized_features
     ]

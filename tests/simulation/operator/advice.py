@@ -46,7 +46,7 @@ class Advice:
     def _recover(self, node_id: int) -> None:
         async def recover(node: Node) -> None:
             with contextlib.suppress(RefusedError, OutcomeUnknownError):
-                await node.recover(dry_run=False, timeout_s=10)
+                await node.recovery.recover(lost=None, dry_run=False, timeout_s=10)
 
         process = self._cluster.processes[node_id]
         assert process.node is not None

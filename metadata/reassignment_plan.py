@@ -77,7 +77,7 @@ def spread_over(
         for draft in topic_drafts:
             wanted = replication_factor or len(draft.placed.replicas)
             while len(draft.replicas) < wanted:
-                chosen = _least_loaded(brokers, draft.replicas, held, load, locations)
+                chosen = least_loaded(brokers, draft.replicas, held, load, locations)
                 draft.replicas.append(chosen)
                 held[chosen] += 1
             _widen(draft.replicas, brokers, held, load, locations)
@@ -115,7 +115,7 @@ def move_away(
         while len(draft.replicas) < wanted:
             if not (free := [broker for broker in stay if broker not in draft.replicas]):
                 raise _too_few(placed.topic, wanted, len({*stay, *kept}))
-            chosen = _least_loaded(free, draft.replicas, load, load, locations)
+            chosen = least_loaded(free, draft.replicas, load, load, locations)
             draft.replicas.append(chosen)
             load[chosen] += 1
         if placed.replicas[0] in leaving:
@@ -145,7 +145,7 @@ def _too_few(topic: str, wanted: int, brokers: int) -> PlanError:
     return PlanError(f"{wanted} replicas of {topic} need {wanted} brokers, and there are {brokers}")
 
 
-def _least_loaded(
+def least_loaded(
     brokers: Sequence[int], replicas: Sequence[int], held: Counter[int], load: Counter[int], locations: Locations
 ) -> int:
     """The least loaded broker on a rack without a replica; else on a machine without one; else of all."""
@@ -169,7 +169,7 @@ def _widen(
         # The last of those that add least: the others may stay in place.
         others = [[one for one in replicas if one != replica] for replica in reversed(replicas)]
         rest = max(others, key=lambda kept: spread_of(kept, locations))
-        chosen = _least_loaded(brokers, rest, held, load, locations)
+        chosen = least_loaded(brokers, rest, held, load, locations)
         (dropped,) = {*replicas} - {*rest}
         replicas[:] = [*rest, chosen]
         held[dropped] -= 1
@@ -218,7 +218,7 @@ def _next_transfer(
                 for draft in drafts
                 if most in draft.replicas
                 and least not in draft.replicas
-                and not _spreads_less(draft.replicas, most, least, locations)
+                and not spreads_less(draft.replicas, most, least, locations)
                 and (not topics or topics[draft.placed.topic][most] > topics[draft.placed.topic][least])
             ]
             if candidates:
@@ -226,7 +226,7 @@ def _next_transfer(
     return None
 
 
-def _spreads_less(replicas: Sequence[int], lost: int, won: int, locations: Locations) -> bool:
+def spreads_less(replicas: Sequence[int], lost: int, won: int, locations: Locations) -> bool:
     after = [won if replica == lost else replica for replica in replicas]
     return spread_of(after, locations) < spread_of(replicas, locations)
 

@@ -1,6 +1,7 @@
 """Serves the metadata log of a voter to observers: applied entries by long poll, and snapshots in chunks.
 
-It runs on the quorum's loop. Malformed requests are answered FAILED.
+Observers ask only until the voters are in the log (log_follower.py). It runs on the quorum's loop. Malformed
+requests are answered FAILED.
 
 Invariants: an answer has at most `MAX_ANSWER_BYTES`; one snapshot is in memory at a time, until `KEEP_SNAPSHOT_S` after
 its last fetch; all chunks with one `snapshot_index` are from the same snapshot.
@@ -13,7 +14,7 @@ from typing import Final, Protocol
 import msgspec
 from crc32c import crc32c
 
-from kraft.log_fetch import (
+from kraft.fetching.log_fetch import (
     ENVELOPE_BYTES,
     MAX_ANSWER_BYTES,
     MAX_WAIT_MS,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.partitions.reassignment_plan import Placement, PlanError, move_away, spread_over
 from metadata.locations import Location, spread_of
+from metadata.reassignment_plan import Placement, PlanError, move_away, spread_over
 
 APART = {broker: Location(None, f"host-{broker}") for broker in range(1, 10)}
 """Every broker has a machine to itself."""

@@ -1,0 +1,65 @@
+"""AddRaftVoter 0-1 and RemoveRaftVoter 0: change the voters of the metadata quorum (KIP-853).
+
+The node must be a registered broker. Its address is the one that it advertises itself, so the request's listeners are
+not used, and the answer always waits for the commit. As over HTTP, the cluster stops keeping its voters by itself.
+"""
+
+import asyncio
+from uuid import UUID
+
+from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
+from api.kafka.context import Caller
+from metadata.requests import ChangeVoterRequest
+from wire.errors import ErrorCode, RefusedError
+from wire.messages.headers import RequestHeader
+from wire.messages.raft_voters import (
+    AddRaftVoterRequest,
+    AddRaftVoterResponse,
+    RemoveRaftVoterRequest,
+    RemoveRaftVoterResponse,
+)
+
+
+def add(caller: Caller, _: RequestHeader, request: AddRaftVoterRequest) -> asyncio.Future[AddRaftVoterResponse]:
+    async def answer() -> AddRaftVoterResponse:
+        code, message = await _change(AdminCall(caller, timeout_ms=request.timeout_ms), request)
+        return AddRaftVoterResponse(error_code=code, error_message=message)
+
+    return asyncio.ensure_future(answer())
+
+
+def remove(
+    caller: Caller, _: RequestHeader, request: RemoveRaftVoterRequest
+) -> asyncio.Future[RemoveRaftVoterResponse]:
+    async def answer() -> RemoveRaftVoterResponse:
+        code, message = await _change(AdminCall(caller), request)
+        return RemoveRaftVoterResponse(error_code=code, error_message=message)
+
+    return asyncio.ensure_future(answer())
+
+
+async def _change(
+    call: AdminCall, request: AddRaftVoterRequest | RemoveRaftVoterRequest
+) -> tuple[ErrorCode, str | None]:
+    async def ask() -> None:
+        is_voter = isinstance(request, AddRaftVoterRequest)
+        _check(call, request.cluster_id, request.voter_id, request.voter_directory_id, is_voter=is_voter)
+        directory_id = request.voter_directory_id if is_voter else None
+        await call.ask(ChangeVoterRequest(node_id=request.voter_id, is_voter=is_voter, directory_id=directory_id))
+
+    failure = await attempt(ask())
+    return failure if isinstance(failure, Failure) else (ErrorCode.NONE, None)
+
+
+def _check(call: AdminCall, cluster_id: str | None, node_id: int, directory_id: UUID, *, is_voter: bool) -> None:
+    """Refuse as Kafka does what would change nothing; over HTTP that is a success."""
+    if cluster_id not in (None, call.node.cluster_id):
+        raise RefusedError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"this is cluster {call.node.cluster_id}")
+    if node_id < 0:
+        raise RefusedError(ErrorCode.INVALID_REQUEST, f"voter_id {node_id} must not be negative")
+    voters = {voter.node_id: voter.directory_id for voter in call.node.quorum.status().voters}
+    if is_voter and node_id in voters:
+        raise RefusedError(ErrorCode.DUPLICATE_VOTER, f"node {node_id} is a voter already")
+    if not is_voter and (node_id not in voters or (voters[node_id] or UUID(int=0)) != directory_id):
+        reason = f"node {node_id} is no voter with this directory id: `describe --replication` lists the voters"
+        raise RefusedError(ErrorCode.VOTER_NOT_FOUND, reason)

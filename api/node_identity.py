@@ -1,0 +1,136 @@
+"""The identity of a node's data directory: formats an empty one, and refuses one that has lost its metadata."""
+
+import asyncio
+import os
+import uuid
+from typing import Final
+
+from api.exit_messages import StartError, cannot_join_quorum
+from api.systemd import Systemd
+from broker.configuration.config_values import ConfigError, is_loopback
+from broker.configuration.jaas import jaas_users
+from broker.configuration.meta_properties import (
+    META_PROPERTIES,
+    Formation,
+    MetaProperties,
+    check_meta_properties,
+    format_directory,
+    name_journal,
+    new_cluster_id,
+    read_formation,
+    read_meta_properties,
+    write_meta_properties,
+)
+from broker.configuration.node_config import NodeConfig
+from broker.formation.formation_users import drop_users, plan_users, with_credentials
+from broker.formation.voter_formation import VoterFormation, cluster_of_records, is_dialed_by_cluster
+
+ALONE_S: Final = 1.0
+"""If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
+
+
+def format_node(config: NodeConfig, systemd: Systemd) -> None:
+    """Format an empty directory (`--format`).
+
+    The only voter of a cluster forms it, unless that cluster runs already. Several voters form it together, and one
+    with an empty directory joins the others again if a majority of them has data (`formation_rules.py`).
+    """
+    try:
+        if config.is_voter:
+            plan_users(config.node_directory, with_credentials(jaas_users(config.jaas, os.environ)))
+        is_alone = set(config.voters) == {config.node_id}
+        if is_alone and not _has_running_cluster(config, config.cluster_id):
+            _form_alone(config)
+        elif config.cluster_id is None:
+            raise ConfigError(
+                "cluster.id is not set: --format must know which cluster this node belongs to; `kraft status` on "
+                "another node prints it"
+            )
+        elif config.is_voter and not is_alone:
+            asyncio.run(_form_with_others(config, config.cluster_id, systemd))
+        else:
+            config.node_directory.mkdir(parents=True, exist_ok=True)
+            identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
+            write_meta_properties(config.node_directory, identity)
+        if read_formation(config.node_directory) is None:  # the node joins a cluster
+            drop_users(config.node_directory)
+    except OSError as error:
+        raise StartError(cannot_join_quorum(error, config)) from error
+
+
+async def _form_with_others(config: NodeConfig, cluster_id: str, systemd: Systemd) -> None:
+    """Wait for the other voters. Meanwhile the service counts as started, since an operator starts them one by one."""
+    loop = asyncio.get_running_loop()
+    waiting = loop.call_later(ALONE_S, systemd.started, "waits for the other voters")
+    watchdog = loop.create_task(systemd.keep_alive())
+    try:
+        await VoterFormation(config, cluster_id).run()
+    finally:
+        waiting.cancel()
+        watchdog.cancel()
+
+
+def _has_running_cluster(config: NodeConfig, cluster_id: str | None) -> bool:
+    try:
+        return cluster_id is not None and asyncio.run(is_dialed_by_cluster(config, cluster_id))
+    except OSError as error:
+        raise StartError(cannot_join_quorum(error, config)) from error
+
+
+def _form_alone(config: NodeConfig) -> None:
+    """Form a cluster with one voter."""
+    _refuse_old_records(config)
+    format_directory(
+        config.node_directory,
+        cluster_id=config.cluster_id or new_cluster_id(),
+        node_id=config.node_id,
+        voter_directories={config.node_id: uuid.uuid4()},
+    )
+
+
+def _refuse_old_records(config: NodeConfig) -> None:
+    """Raise ConfigError if a new cluster would find records, which it would delete as those of unknown topics."""
+    if (former := cluster_of_records(config)) is not None:
+        raise ConfigError(
+            f"log.dirs belongs to cluster {former}, whose metadata is not in {config.metadata_directory}. Restore that "
+            "directory from where it was moved or from a backup, or name other log.dirs for a new cluster"
+        )
+
+
+def identity_of(config: NodeConfig, *, may_be_empty: bool) -> tuple[MetaProperties, Formation | None]:
+    directory = config.node_directory
+    identity = read_meta_properties(directory)
+    if identity is None:
+        is_local = all(is_loopback(host) for host, _ in config.voters.values())
+        raise ConfigError(
+            f"{directory} is not formatted: {'start a new cluster with `kraft up`, or ' if is_local else ''}add "
+            "--format to make this directory that of a node which joins a cluster (or, as its only voter, begins one)"
+        )
+    check_meta_properties(directory, identity, node_id=config.node_id, cluster_id=config.cluster_id)
+    formation = read_formation(directory)
+    if formation is not None and not _has_journal(config):
+        _refuse_old_records(config)
+    is_lost = set(config.voters) == {config.node_id} and formation is None and not _has_journal(config)
+    if is_lost and not (may_be_empty and _has_running_cluster(config, identity.cluster_id)):
+        raise ConfigError(
+            f"{config.metadata_directory} is empty, and this node was the only voter: the cluster's metadata is lost. "
+            "Restore the directory from where it was moved or from a backup; `kraft purge` deletes the cluster. If "
+            "the cluster has other nodes, start them, and this one with --format"
+        )
+    if config.is_voter and formation is None and not may_be_empty and not _has_journal(config):
+        raise ConfigError(
+            f"{config.metadata_directory} is empty, but this voter was formatted before: its votes and its journal"
+            " are lost. With a majority of the other voters up, add --format: it catches up before it votes again"
+        )
+    return identity, formation
+
+
+def _has_journal(config: NodeConfig) -> bool:
+    directory = config.metadata_directory
+    return directory.is_dir() and any(entry.name != META_PROPERTIES for entry in directory.iterdir())
+
+
+def name_metadata_directory(config: NodeConfig, identity: MetaProperties, journal_id: uuid.UUID | None) -> None:
+    """Give the metadata directory its `meta.properties`, unless it is a directory that has its own."""
+    if journal_id is not None and config.metadata_directory not in (config.node_directory, *config.log_directories):
+        name_journal(config.metadata_directory, MetaProperties(identity.cluster_id, identity.node_id, journal_id))

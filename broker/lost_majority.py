@@ -1,0 +1,155 @@
+"""`kraft quorum recover` when no majority of the voters is left (decision 0020).
+
+The node that gets the command asks all survivors for their logs' standing, and passes the command to the one with the
+best log. That node checks everything again, stops all survivors from leading, and writes one snapshot, in which it is
+the only voter of a new generation. Then it starts again. The others find the new generation when they dial it, set
+their journals aside and join it, just as the lost nodes do if they return.
+
+Invariant: the snapshot is the only step that counts. A recovery that is interrupted before it can be repeated, and one
+that is interrupted after it completes by itself.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Final
+from uuid import UUID
+
+from msgspec import structs
+
+from broker.event_log import logger
+from broker.peer_questions import BeginGeneration, ListStanding, ask
+from kraft.errors import OtherHistoryError, OutcomeUnknown, PeerUnavailable
+from kraft.generations import INDEX_JUMP, TERM_JUMP, Standing, WholeLog, best_standing
+from kraft.quorum import MetadataQuorum
+from metadata import codec
+from metadata.applying.apply import apply
+from metadata.deciding.recovery_plan import NodeLogs, RecoveryReport, next_generation, plan_recovery
+from metadata.image import Image
+from wire.errors import ErrorCode, RefusedError
+
+ANSWER_TIMEOUT_S: Final = 5.0
+SETTLING_S: Final = 4.0
+"""Survivors forget a leader that has just died within this time."""
+POLL_S: Final = 0.1
+RESTART_AFTER_S: Final = 0.1
+"""The time for the answer to leave."""
+
+ListLogs = Callable[[int, bool], Awaitable[NodeLogs]]
+"""Asks a node for its logs; with True the node stops leading first."""
+
+
+class LostMajority:
+    """Used on the node's loop. `on_recovered` gets the reason for which the node must start again."""
+
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        *,
+        node_id: int,
+        list_logs: ListLogs,
+        new_id: Callable[[], UUID],
+        on_recovered: Callable[[OtherHistoryError], None],
+    ) -> None:
+        self._quorum = quorum
+        self._node_id = node_id
+        self._list_logs = list_logs
+        self._new_id = new_id
+        self._on_recovered = on_recovered
+        self._running = asyncio.Lock()
+
+    async def best_survivor(self) -> int:
+        """The node that is to carry out the recovery; raises RefusedError(ELECTION_NOT_NEEDED) if none is needed."""
+        return best_standing(await self._survivors()).node_id
+
+    async def begin_generation(self, question: BeginGeneration) -> RecoveryReport:
+        """Recover the quorum from this node's log; raises RefusedError with nothing changed, or OutcomeUnknown."""
+        async with self._running:
+            survivors = await self._survivors()
+            own = best_standing(survivors)
+            if own.node_id != self._node_id:
+                raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: nodes came or went; try again")
+            log = await self._quorum.whole_log()
+            image = _with_all_entries(log)
+            running = [one.node_id for one in survivors]
+            silent = sorted({*image.brokers, *own.voters.members}.difference(running))
+            _check_lost(question, survivors, silent)
+            if not own.may_vote:
+                raise _not_possible(
+                    f"node {own.node_id} has the newest metadata, but may not vote: write "
+                    "process.roles=broker,controller into its file, and restart it"
+                )
+            nodes = await asyncio.gather(*(self._list_logs(one, not question.dry_run) for one in running))
+            plan = plan_recovery(image, nodes)
+            generation = own.voters.lineage.generation + 1
+            if not question.dry_run:
+                new_id = self._new_id
+                index = log.last_index + INDEX_JUMP
+                image = next_generation(image, plan, index=index, timeline_id=new_id(), secret=new_id().bytes)
+                await self._store(image, term=max(one.term for one in survivors) + TERM_JUMP, lost=silent)
+            return structs.replace(plan.report, silent_node_ids=tuple(silent), generation=generation)
+
+    async def _store(self, image: Image, *, term: int, lost: Sequence[int]) -> None:
+        state, index = codec.encode_snapshot(image), image.applied_index
+        generation = await self._quorum.begin_generation(index=index, term=term, state=state, quorum_id=self._new_id())
+        logger().warning("quorum recovered from a lost majority", generation=generation, lost=lost)
+        restart = OtherHistoryError(f"this node begins the quorum's generation {generation}")
+        asyncio.get_running_loop().call_later(RESTART_AFTER_S, self._on_recovered, restart)
+
+    async def _survivors(self) -> list[Standing]:
+        """The standing of all nodes that answer, once each has looked for the others and has no leader."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + SETTLING_S
+        while True:
+            node_ids = sorted({self._node_id, *self._quorum.connected_ids})
+            survivors = await asyncio.gather(*map(self._standing_of, node_ids))
+            _check_no_majority(survivors)
+            led = [one for one in survivors if one.leader_id is not None]
+            if not led and all(one.has_tried_all for one in survivors):
+                return survivors
+            if loop.time() > deadline_s and led:
+                raise _not_possible(f"node {led[0].node_id} follows the leader {led[0].leader_id}: mend the network")
+            if loop.time() > deadline_s:
+                raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: nodes are starting; try again")
+            await asyncio.sleep(POLL_S)
+
+    async def _standing_of(self, node_id: int) -> Standing:
+        try:
+            return await ask(self._quorum, node_id, ListStanding(), Standing, timeout_s=ANSWER_TIMEOUT_S)
+        except (PeerUnavailable, OutcomeUnknown) as error:
+            reason = f"nothing was changed: node {node_id} runs, but does not answer ({error}): try again, or stop it"
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason) from None
+
+
+def _with_all_entries(log: WholeLog) -> Image:
+    """The image after the log's last entry. One that is not known to be committed may have been acknowledged."""
+    image = codec.decode_snapshot(log.state)
+    for index, command in log.commands:
+        image = apply(image, index, codec.decode_proposal(command)).image
+    return image
+
+
+def _check_no_majority(survivors: Collection[Standing]) -> None:
+    best = best_standing(survivors)
+    voting = sorted(one.node_id for one in survivors if best.voters.has(one.node_id, one.directory))
+    if best.voters.is_majority(len(voting)):
+        raise _not_possible(f"the voters {voting} answer, and are a majority of {sorted(best.voters.members)}")
+    if best.lineage is None:
+        raise _not_possible("no running node has any metadata: start one that has, or restore it from a backup")
+
+
+def _check_lost(question: BeginGeneration, survivors: Collection[Standing], silent: Sequence[int]) -> None:
+    for one in survivors:
+        if linked := sorted(set(one.linked).intersection(silent)):
+            raise _not_possible(f"node {linked[0]} runs, since node {one.node_id} reaches it: mend the network")
+    if question.lost is None or sorted(set(question.lost)) == silent:
+        return
+    advice = f"name exactly those that are lost for good: --lost {','.join(map(str, silent))}"
+    if living := sorted({one.node_id for one in survivors}.intersection(question.lost)):
+        raise _not_possible(f"node {living[0]} is not lost, it answers; {advice if silent else 'leave --lost out'}")
+    if not silent:
+        raise _not_possible("all nodes of the cluster answer; leave --lost out")
+    raise _not_possible(f"nodes {silent} do not answer: start those that can be started, and {advice}")
+
+
+def _not_possible(reason: str) -> RefusedError:
+    return RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"nothing was recovered: {reason}")

@@ -1,0 +1,38 @@
+"""`kraft partition keep`: which replicas the cluster moves by itself."""
+
+from typing import Final
+
+import click
+
+from cli.client.http_client import CLUSTER, HttpClient
+from cli.terminal.invocation import command, current
+from cli.terminal.rendering import print_document
+
+MEANINGS: Final = {
+    "off": "The cluster moves no replica by itself.",
+    "repair": "The cluster restores the replicas of a broker that is down for {lost}, and adds those of growing "
+    "topics.",
+    "balance": "The cluster restores the replicas of a broker that is down for {lost}, adds those of growing topics, "
+    "and gives each new broker its share.",
+}
+
+
+@command()
+@click.argument("mode", type=click.Choice(list(MEANINGS)), required=False)
+def keep(mode: str | None) -> None:
+    """Choose which replicas the cluster moves by itself; without an argument, show it.
+
+    \b
+      repair   restore those of a broker that is down for broker.lost.after.ms,
+               and add those of topics that grow with the cluster
+      balance  also give each new broker its share of replicas, once
+      off      none; moves that have begun go on
+
+    kraft status says what moves or waits.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    invocation = current()
+    client, path = HttpClient.of(invocation), f"{CLUSTER}/keeping"
+    found = client.get(path) if mode is None else client.send("PUT", path, {"replica_moves": mode}, repeatable=True)
+    seconds = found["lost_after_ms"] // 1000
+    text = MEANINGS[found["replica_moves"]].format(lost=f"{seconds} s" if seconds < 120 else f"{seconds // 60} min")
+    print_document(invocation, {name: found[name] for name in ("replica_moves", "lost_after_ms")}, [text])

@@ -1,0 +1,100 @@
+"""The quorum's part in the recovery from a lost majority: which survivor's log goes on, and its new generation.
+
+Each survivor reports its `Standing`. The one with the best log replaces it by one snapshot, in which it is the only
+voter. Index and term jump far beyond all that the lost voters can have reached (V10), and the new lineage keeps the
+two quorums apart if those return (V9).
+"""
+
+from collections.abc import Iterable
+from itertools import groupby
+from typing import TYPE_CHECKING, Final, NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+
+from kraft.entry_kinds import EntryKind
+from kraft.snapshot import Snapshot, store_snapshot
+from kraft.voter_set import Lineage, VoterRecord, VoterSet
+
+if TYPE_CHECKING:
+    from kraft.core import Core
+
+INDEX_JUMP: Final = 2**32
+TERM_JUMP: Final = 10**6
+
+
+class Standing(Struct, frozen=True, kw_only=True, tag="standing"):
+    """What one node has of the quorum's log."""
+
+    node_id: int
+    directory: bytes
+    may_vote: bool
+    lineage: Lineage | None
+    voters: VoterSet
+    leader_id: int | None
+    term: int
+    commit_index: int
+    term_ends: tuple[tuple[int, int], ...]
+    """(term, last index) of each term in the log, from the last committed entry on."""
+    linked: tuple[int, ...] = ()
+    """The nodes to which it has a link."""
+    has_tried_all: bool = True
+    """Whether it has dialed every node that it knows since its start."""
+
+    def term_at(self, index: int) -> int | None:
+        """The term of an entry from `commit_index` on; None beyond the log's end."""
+        return next((term for term, last_index in self.term_ends if index <= last_index), None)
+
+
+class WholeLog(NamedTuple):
+    """The state machine's snapshot, and the commands of the entries after it, committed or not, by index."""
+
+    state: bytes
+    commands: list[tuple[int, bytes]]
+    last_index: int
+
+
+def standing_of(core: "Core") -> Standing:
+    """Read a core's standing, on its thread."""
+    entries = core.journal.entries_between(core.committed, core.journal.last_index)
+    ends = [(term, max(index for _, index, _ in run)) for term, run in groupby(entries, key=lambda entry: entry[2])]
+    is_fetched = core.fetched_index > core.journal.last_index  # it has the state, but no entries
+    return Standing(
+        node_id=core.config.node_id,
+        directory=core.journal.directory_id.bytes,
+        may_vote=core.config.may_vote,
+        lineage=core.lineage,
+        voters=core.voters,
+        leader_id=core.leader_id,
+        term=core.term,
+        commit_index=max(core.committed, core.fetched_index),
+        term_ends=((-1, core.fetched_index),) if is_fetched else tuple(ends),
+    )
+
+
+def best_standing(survivors: Iterable[Standing]) -> Standing:
+    """Of the logs that hold every entry that a survivor knows to be committed, the most recent one (Raft 5.4.1)."""
+    survivors = list(survivors)
+    latest = max(survivors, key=lambda one: (one.commit_index, one.term_ends[0]))
+    index, term = latest.commit_index, latest.term_at(latest.commit_index)
+    complete = (one for one in survivors if one.commit_index == index or one.term_at(index) == term)
+    return max(complete, key=lambda one: (one.term_ends[-1], one.may_vote, -one.node_id))
+
+
+def whole_log_of(core: "Core") -> WholeLog:
+    """Read a core's log, on its thread."""
+    entries = core.journal.entries_between(core.last_applied + 1, core.journal.last_index)
+    commands = [(index, command[1:]) for command, index, _ in entries if command[0] == EntryKind.APPLICATION]
+    return WholeLog(core.state_machine.snapshot(), commands, max(core.journal.last_index, core.last_applied))
+
+
+def begin_generation(core: "Core", *, index: int, term: int, state: bytes, quorum_id: UUID) -> int:
+    """Replace the core's log durably by a snapshot with this node as the only voter; returns the new generation.
+
+    The core must not run afterwards. The next start aligns its journal with the snapshot, and takes over the term.
+    """
+    lineage = Lineage(core.voters.lineage.generation + 1, quorum_id.bytes)
+    record = VoterRecord(core.journal.directory_id.bytes, core.config.address)
+    voters = VoterSet({core.config.node_id: record}, lineage, index)
+    store_snapshot(core.disk, Snapshot(index, term, {}, state, voters).encode())
+    return lineage.generation

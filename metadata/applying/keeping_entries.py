@@ -1,0 +1,63 @@
+"""Entries and marks with which the cluster keeps its replicas (`metadata/deciding/replica_repair.py`).
+
+Invariant: an operator's move overrides the cluster's. It ends the growth of a topic whose factor it changes, and the
+mark of a drained broker that it gives a replica.
+"""
+
+from collections.abc import Iterable
+
+from msgspec import UNSET, structs
+
+from metadata.answers import Done
+from metadata.applying.apply_result import ApplyResult
+from metadata.applying.topic_entries import alter_configs
+from metadata.commands import AlterTopicConfigs, ChangePartitions, EndGrowth, MarkBroker, PartitionChange
+from metadata.delta import NOTHING, Delta
+from metadata.image import Image
+from metadata.keeping import GROWN_REPLICAS
+from metadata.topic_configs import MIN_IN_SYNC
+from wire.errors import ErrorCode, RefusedError
+
+
+def mark_broker(image: Image, index: int, command: MarkBroker) -> ApplyResult:
+    broker = image.brokers.get(command.broker_id)
+    if broker is None:
+        raise RefusedError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker_id {command.broker_id} is not registered")
+    if command.expected not in (None, broker.mark):
+        return ApplyResult(image, NOTHING, Done(index=index))
+    marked = structs.replace(broker, mark=command.mark or UNSET)
+    after = structs.replace(image, brokers={**image.brokers, broker.broker_id: marked})
+    return ApplyResult(after, Delta(changed_brokers=frozenset((broker.broker_id,))), Done(index=index))
+
+
+def end_growth(image: Image, index: int, command: EndGrowth) -> ApplyResult:
+    topic = image.topics.get(command.topic_id)
+    if topic is None or not topic.grows or any(one.assigned_count < GROWN_REPLICAS for one in topic.partitions):
+        raise RefusedError(ErrorCode.INVALID_REQUEST, "the topic has changed since it was found to have grown")
+    after = structs.replace(image, topics={**image.topics, topic.topic_id: structs.replace(topic, grows=UNSET)})
+    if command.minimum is None or MIN_IN_SYNC in topic.configs:
+        return ApplyResult(after, NOTHING, Done(index=index))
+    change = AlterTopicConfigs(
+        topic_id=topic.topic_id,
+        set_configs={MIN_IN_SYNC: str(command.minimum)},
+        deleted_configs=(),
+        min_in_sync_replicas=command.minimum,
+    )
+    return alter_configs(after, index, change)
+
+
+def with_moves(before: Image, after: Image, command: ChangePartitions, moves: Iterable[PartitionChange]) -> Image:
+    """The image `after` with the marks that follow from these applied changes of placements."""
+    topics, brokers = dict(after.topics), after.brokers
+    for change in moves:
+        topic = topics[change.topic_id]
+        old, new = before.topics[change.topic_id].partitions[change.partition], topic.partitions[change.partition]
+        causes = {index: cause for index, cause in (topic.automatic_moves or {}).items() if index != change.partition}
+        if command.automatic and new.is_reassigning:
+            causes[change.partition] = command.automatic
+        grows = topic.grows if command.automatic or old.target_count == new.target_count else UNSET
+        topics[change.topic_id] = structs.replace(topic, grows=grows, automatic_moves=causes or UNSET)
+        for broker_id in set(new.replicas).difference(old.replicas):
+            if brokers[broker_id].mark == "drained" and not command.automatic:
+                brokers = {**brokers, broker_id: structs.replace(brokers[broker_id], mark=UNSET)}
+    return structs.replace(after, topics=topics, brokers=brokers)

@@ -1,0 +1,127 @@
+"""The part of the active controller that keeps the voters and the replicas, as `metadata/keeping.py` asks. Pure.
+
+It owns the times since which nodes are down or in service. They are in memory only, so a new controller starts them
+again: a node never counts as lost too early.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from metadata.commands import Command
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.replica_repair import ReplicaPlan, plan_replicas
+from metadata.deciding.voter_choice import Candidate, Fitness, VoterStep, choose_voters, next_voter_step
+from metadata.image import Image
+from metadata.keeping import KeepingSettings
+from metadata.locations import Location
+
+SETTLED_MS: Final = 10_000
+"""A node takes the place of a working voter only after this long in service."""
+UNKNOWN_LOCATION: Final = Location(None, "")
+
+
+class QuorumView(NamedTuple):
+    """The quorum as its leader sees it."""
+
+    leader_id: int
+    voters: Collection[int]
+    up_to_date: Collection[int]
+    """The voters and observers that answer, and have nearly all entries."""
+    barred: Collection[int] = ()
+    """Observers whose `process.roles` lacks `controller`."""
+
+
+class Keeping(NamedTuple):
+    """What to do now, and what moves or waits, for the operator."""
+
+    voter_step: VoterStep | None
+    commands: list[Command]
+    notes: list[str]
+
+
+class Keeper:
+    """The decisions of one controller; `now_ms` is monotonic time."""
+
+    def __init__(self) -> None:
+        self._since_ms: dict[int, tuple[bool, int]] = {}
+        """For each node: whether it is down, and since when it is so."""
+        self._planned_for: tuple[object, ...] = ()
+        self._plan = ReplicaPlan([], [])
+
+    def decide(
+        self,
+        context: DecisionContext,
+        settings: KeepingSettings,
+        quorum: QuorumView,
+        *,
+        disk_percents: Mapping[int, int],
+        now_ms: int,
+    ) -> Keeping:
+        """The next steps. Cheap if nothing has changed."""
+        image = context.image
+        self._note_states(image, quorum.voters, now_ms)
+        down_ms = {node_id: now_ms - since_ms for node_id, (is_down, since_ms) in self._since_ms.items() if is_down}
+        lost = {node_id for node_id, ms in down_ms.items() if ms >= settings.lost_after_ms}
+        lost |= {broker.broker_id for broker in image.brokers.values() if broker.mark == "lost"}
+        crowded = {broker_id for broker_id, used in disk_percents.items() if used > settings.disk_percent_max}
+        plan = self._replica_plan(context, settings.replica_moves, lost, crowded | set(context.full_brokers))
+        notes = [*plan.notes, *_waiting_notes(settings, {one: ms for one, ms in down_ms.items() if one not in lost})]
+        if not settings.wanted_voters:
+            return Keeping(None, plan.commands, notes)
+        nodes = list(self._candidates(context, quorum, lost, now_ms))
+        chosen = choose_voters(nodes, settings.wanted_voters, leader_id=quorum.leader_id)
+        step = next_voter_step(nodes, chosen, leader_id=quorum.leader_id)
+        return Keeping(step, plan.commands, [*_voter_notes(nodes, chosen, settings.wanted_voters, quorum), *notes])
+
+    def _note_states(self, image: Image, voters: Collection[int], now_ms: int) -> None:
+        before, self._since_ms = self._since_ms, {}
+        for node_id in {*image.brokers, *voters}:
+            is_down = node_id not in image.brokers or image.brokers[node_id].fenced
+            was_down, since_ms = before.get(node_id, (is_down, now_ms))
+            self._since_ms[node_id] = is_down, since_ms if was_down == is_down else now_ms
+
+    def _replica_plan(self, context: DecisionContext, mode: str, lost: set[int], crowded: set[int]) -> ReplicaPlan:
+        facts = (context.image.applied_index, context.usable_brokers, context.growing_factor, mode, lost, crowded)
+        if facts != self._planned_for:
+            self._planned_for, self._plan = facts, plan_replicas(context, mode=mode, lost=lost, crowded=crowded)
+        return self._plan
+
+    def _candidates(
+        self, context: DecisionContext, quorum: QuorumView, lost: set[int], now_ms: int
+    ) -> Iterator[Candidate]:
+        locations = context.locations
+        for node_id, (_, since_ms) in self._since_ms.items():
+            broker, is_voter = context.image.brokers.get(node_id), node_id in quorum.voters
+            if broker is not None and broker.mark == "drained":
+                fitness = Fitness.DRAINED
+            elif node_id in lost and node_id not in quorum.up_to_date:
+                fitness = Fitness.LOST
+            elif node_id in quorum.up_to_date and (is_voter or node_id in context.usable_brokers):
+                fitness = Fitness.SETTLED if now_ms - since_ms >= SETTLED_MS else Fitness.FRESH
+            else:
+                fitness = Fitness.ABSENT
+            if node_id not in quorum.barred:
+                yield Candidate(node_id, is_voter, fitness, locations.get(node_id, UNKNOWN_LOCATION))
+
+
+def _waiting_notes(settings: KeepingSettings, down_ms: Mapping[int, int]) -> Iterator[str]:
+    if down_ms and (settings.wanted_voters or settings.replica_moves != "off"):
+        left_s = -((max(down_ms.values()) - settings.lost_after_ms) // 1000)
+        left = f"{left_s} s" if left_s < 120 else f"{left_s // 60} min"
+        subject = f"node {min(down_ms)}" if len(down_ms) == 1 else f"the first of the nodes {sorted(down_ms)}"
+        yield f"{subject} counts as lost in {left} (broker.lost.after.ms); then other nodes take its place, if they can"
+
+
+def _voter_notes(nodes: list[Candidate], chosen: set[int], wanted: int, quorum: QuorumView) -> Iterator[str]:
+    if chosen != set(quorum.voters):
+        yield f"the voters change from {sorted(quorum.voters)} to {sorted(chosen)}"
+    advice = "add or start a node"
+    if quorum.barred:
+        advice = (
+            f"write process.roles=broker,controller into the files of nodes {sorted(quorum.barred)}, and restart them"
+        )
+    for node in nodes:
+        if node.node_id in chosen and node.fitness in (Fitness.LOST, Fitness.DRAINED):
+            yield f"voter {node.node_id} is {node.fitness.value}, and no node can take its place: {advice}"
+    if len(chosen) < wanted:
+        yield f"the quorum has {len(chosen)} of {wanted} voters, and needs more nodes for the next odd number: {advice}"

@@ -1,0 +1,269 @@
+"""Decides which replicas the cluster copies by itself: of lost brokers, of growing topics, and to new brokers. Pure.
+
+Its commands are ordinary reassignments, marked as automatic. A partition moves only while it has a leader and no other
+move, and only while most brokers are in service: many fenced brokers point to the network, not to lost machines.
+
+Invariants (V13): no move lowers a replication factor, and none goes to a drained broker or a disk that is nearly full;
+a broker gets at most `COPIES_MAX` copies at a time.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from metadata.bounds import MAX_CHANGES_PER_COMMAND
+from metadata.broker_settings import DISK_PERCENT_MAX
+from metadata.commands import ChangePartitions, Command, EndGrowth, MarkBroker
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.partition_moves import reassign_partitions
+from metadata.image import MoveCause, Partition, Topic
+from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
+from metadata.reassignment_plan import least_loaded, spreads_less
+from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
+from metadata.topic_configs import MIN_IN_SYNC
+from metadata.topic_names import INTERNAL_TOPICS
+
+COPIES_MAX: Final = 4
+CONSIDERED_MAX: Final = 200
+"""Partitions that one plan tries to place; the next plan follows when a copy has ended."""
+CAUSES: Final = {
+    "repair": "a broker is lost",
+    "growth": "the cluster has grown",
+    "balance": "a broker is new",
+    "cancel": "the move is no longer needed, or can't end",
+}
+
+
+class ReplicaPlan(NamedTuple):
+    """The commands to propose in order, and what moves or waits, for the operator."""
+
+    commands: list[Command]
+    notes: list[str]
+
+
+class _Place(NamedTuple):
+    topic: Topic
+    number: int
+    state: Partition
+
+    @property
+    def name(self) -> str:
+        return f"{self.topic.name}-{self.number}"
+
+    @property
+    def target(self) -> tuple[int, ...]:
+        return self.state.replicas[: self.state.target_count]
+
+
+def plan_replicas(
+    context: DecisionContext, *, mode: str, lost: Collection[int], crowded: Collection[int]
+) -> ReplicaPlan:
+    """What to do now. `mode`: `auto.replica.moves`. `crowded`: brokers whose disks are too full for more replicas."""
+    image = context.image
+    has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
+    may_grow = context.growing_factor > 1
+    if not (lost or has_new or any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())):
+        return ReplicaPlan([], [])
+    return _Planner(context, mode, lost, crowded).plan()
+
+
+@dataclass(slots=True)
+class _Planner:
+    context: DecisionContext
+    mode: str
+    lost: Collection[int]
+    crowded: Collection[int]
+    places: list[_Place] = field(default_factory=list)
+    load: Counter[int] = field(default_factory=Counter)
+    copies: Counter[int] = field(default_factory=Counter)
+    notes: list[str] = field(default_factory=list)
+
+    def plan(self) -> ReplicaPlan:
+        for topic in self.context.image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                self.places.append(place := _Place(topic, index, state))
+                self.load.update(place.target)
+                self.copies.update(state.adding_replicas)
+        moving = [place for place in self.places if _cause_of(place) is not None]
+        self._note_moves(moving)
+        idle = [place for place in self.places if not place.state.is_reassigning]
+        short = [place for place in idle if self._has_lost(place)]
+        small = [one for one in idle if one.topic.grows and len(one.target) < self.context.growing_factor]
+        commands = self._command("cancel", [(place, None) for place in moving if self._is_void(place)])
+        if (reason := self._reason_to_wait()) is not None:
+            self._note_waiting(short, "a replica on a lost broker", reason)
+            self._note_waiting(small, "too few replicas for the cluster's size", reason)
+        elif not commands:
+            commands += self._command("repair", self._repairs(short))
+            commands += self._command("growth", self._growths([one for one in small if not self._has_lost(one)]))
+            if not commands and self.mode == "balance":
+                commands += self._balance(idle, is_moving=bool(moving))
+        return ReplicaPlan([*commands, *islice(self._ends_of_growth(), CONSIDERED_MAX)], self.notes)
+
+    def _has_lost(self, place: _Place) -> bool:
+        return any(replica in self.lost for replica in place.target)
+
+    def _reason_to_wait(self) -> str | None:
+        if self.mode == "off":
+            return "replicas do not move by themselves; to let them: `kraft partition keep repair`"
+        brokers = self.context.image.brokers.values()
+        counted = [b for b in brokers if b.mark != "lost" and (not b.fenced or self.load[b.broker_id])]
+        fenced = sum(broker.fenced for broker in counted)
+        return None if 2 * fenced < len(counted) else f"{fenced} of {len(counted)} brokers are down; start or add some"
+
+    def _is_void(self, place: _Place) -> bool:
+        """Whether the lost broker has returned, or the new replica's broker is lost or drained."""
+        brokers, state = self.context.image.brokers, place.state
+        if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
+            return True
+        is_back = all(brokers[one].in_service and brokers[one].mark != "drained" for one in state.removing_replicas)
+        return _cause_of(place) == "repair" and is_back
+
+    @property
+    def _receivers(self) -> list[int]:
+        brokers = self.context.image.brokers
+        return [b for b in self.context.usable_brokers if brokers[b].mark != "drained" and b not in self.crowded]
+
+    def _repairs(self, short: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+        short.sort(key=lambda place: len(place.state.in_sync_replicas))
+        for place in self._placeable(short, "a replica on a lost broker"):
+            gone = [replica for replica in place.target if replica in self.lost]
+            kept = [replica for replica in place.target if replica not in gone]
+            if added := self._add(kept, len(gone)):
+                yield place, (*kept, *added, *gone[len(added) :])
+
+    def _growths(self, small: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+        """The preferred leader is the replica that leads the fewest of the partitions that have grown."""
+        factor = self.context.growing_factor
+        small.sort(key=lambda place: place.topic.name in INTERNAL_TOPICS)
+        grown = [place for place in self.places if len(place.target) >= factor]
+        leads = Counter(place.target[0] for place in grown)
+        in_topic = Counter((place.topic.topic_id, place.target[0]) for place in grown)
+        for place in self._placeable(small, "too few replicas for the cluster's size"):
+            if added := self._add(place.target, factor - len(place.target)):
+                topic_id, replicas = place.topic.topic_id, (*place.target, *added)
+                *_, leader = min((in_topic[topic_id, one], leads[one], at, one) for at, one in enumerate(replicas))
+                in_topic[topic_id, leader] += 1
+                leads[leader] += 1
+                yield place, (leader, *(one for one in replicas if one != leader))
+
+    def _placeable(self, places: Sequence[_Place], trouble: str) -> list[_Place]:
+        """The first partitions that can get another replica; notes why the others wait."""
+        image, receivers = self.context.image, set(self._receivers)
+        leaderless, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
+        for place in places:
+            is_led = image.leader_of(place.topic, place.number) is not None
+            (leaderless if not is_led else placeable if receivers.difference(place.target) else homeless).append(place)
+        self._note_waiting(leaderless, trouble, "no leader to copy from")
+        crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
+        advice = f"the disks of brokers {crowded} are above {DISK_PERCENT_MAX}" if crowded else "add a node"
+        self._note_waiting(homeless, trouble, f"no other broker can take one; {advice}")
+        self._note_waiting(placeable, trouble, f"a broker copies {COPIES_MAX} at a time")
+        return placeable[:CONSIDERED_MAX]
+
+    def _add(self, replicas: Sequence[int], count: int) -> list[int]:
+        """Up to `count` more brokers for a partition; none while one of the best is busy with other copies."""
+        added: list[int] = []
+        locations, receivers = self.context.locations, self._receivers
+        while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
+            added.append(least_loaded(receivers, [*replicas, *added], self.load, self.load, locations))
+        if any(self.copies[one] >= COPIES_MAX for one in added):
+            return []
+        self.load.update(added)
+        self.copies.update(added)
+        return added
+
+    def _balance(self, idle: Sequence[_Place], *, is_moving: bool) -> list[Command]:
+        """Fill the new brokers until they have their share, once. It waits while any replica is out of sync."""
+        new = [one for one in self._receivers if self.context.image.brokers[one].mark == "new"]
+        if new and any(place.state.is_under_replicated for place in idle):
+            self.notes.append(f"the new brokers {new} get their share of replicas when all others are in sync")
+            return []
+        left = [place for place in idle if place.state.leader != -1]
+        moves = [move for broker_id in new for move in self._fill(broker_id, left)]
+        if moves or is_moving:
+            return self._command("balance", moves)
+        return [MarkBroker(broker_id=one, mark=None, expected="new") for one in new if not self.copies[one]]
+
+    def _fill(self, new: int, left: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+        """Replicas come from the fullest broker, of the topic of which it has most more than the new one."""
+        held = Counter((place.topic.topic_id, one) for place in self.places for one in place.target)
+        leads = Counter(place.target[0] for place in self.places)
+        while self.copies[new] < COPIES_MAX and (found := self._donor(new, left)) is not None:
+            donor, places = found
+            needs_lead = leads[donor] - leads[new] > 1
+            *_, place = max(
+                (
+                    held[p.topic.topic_id, donor] - held[p.topic.topic_id, new],
+                    (p.target[0] == donor) == needs_lead,
+                    -at,
+                    p,
+                )
+                for at, p in enumerate(places)
+            )
+            left.remove(place)
+            self.load.update({donor: -1, new: 1})
+            held.update({(place.topic.topic_id, donor): -1, (place.topic.topic_id, new): 1})
+            if place.target[0] == donor:
+                leads.update({donor: -1, new: 1})
+            self.copies[new] += 1
+            yield place, tuple(new if one == donor else one for one in place.target)
+
+    def _donor(self, new: int, left: Sequence[_Place]) -> tuple[int, list[_Place]] | None:
+        """The fullest broker that can give the new one a replica, with the partitions that fit."""
+        locations = self.context.locations
+        for donor, count in self.load.most_common():
+            if count - self.load[new] < 2:
+                break
+            places = [one for one in left if donor in one.target and new not in one.target]
+            fits = {one: not spreads_less(one, donor, new, locations) for one in {place.target for place in places}}
+            if places := [place for place in places if fits[place.target]]:
+                return donor, places
+        return None
+
+    def _ends_of_growth(self) -> Iterator[EndGrowth]:
+        for topic in self.context.image.topics.values():
+            if topic.grows and all(_is_grown(partition) for partition in topic.partitions):
+                is_chosen = MIN_IN_SYNC in topic.configs or MIN_IN_SYNC in self.context.topic_defaults
+                minimum = None if is_chosen else GROWN_MIN_IN_SYNC_REPLICAS
+                yield EndGrowth(topic_id=topic.topic_id, minimum=minimum)
+
+    def _command(self, cause: MoveCause, moves: Iterable[tuple[_Place, tuple[int, ...] | None]]) -> list[Command]:
+        assignments = tuple(
+            PartitionReassignment(topic_id=place.topic.topic_id, partition=place.number, replicas=replicas)
+            for place, replicas in islice(moves, MAX_CHANGES_PER_COMMAND)
+        )
+        decision = reassign_partitions(ReassignPartitionsRequest(assignments=assignments), self.context)
+        if not isinstance(decision, ChangePartitions):
+            return []
+        return [structs.replace(decision, cause=CAUSES[cause], refused=(), automatic=cause)]
+
+    def _note_moves(self, moving: Sequence[_Place]) -> None:
+        for cause, reason in CAUSES.items():
+            if places := [place for place in moving if _cause_of(place) == cause]:
+                receivers = sorted({one for place in places for one in place.state.adding_replicas})
+                self.notes.append(f"{_counted(places, 'is', 'are')} being copied to brokers {receivers}: {reason}")
+
+    def _note_waiting(self, places: Sequence[_Place], trouble: str, reason: str) -> None:
+        if places:
+            self.notes.append(f"{_counted(places, 'waits', 'wait')} with {trouble}: {reason}")
+
+
+def _cause_of(place: _Place) -> MoveCause | None:
+    """Why the cluster moves this partition; None if it does not."""
+    moves = place.topic.automatic_moves
+    return moves.get(place.number) if moves and place.state.is_reassigning else None
+
+
+def _is_grown(partition: Partition) -> bool:
+    return not partition.is_reassigning and len(partition.in_sync_replicas) >= GROWN_REPLICAS
+
+
+def _counted(places: Sequence[_Place], verb_of_one: str, verb_of_many: str) -> str:
+    if len(places) == 1:
+        return f"{places[0].name} {verb_of_one}"
+    return f"{len(places):,} partitions, such as {places[0].name}, {verb_of_many}"
