@@ -1,7 +1,8 @@
-"""ApiVersions 0-4: the APIs of this node with their versions; the first request of most clients.
+"""ApiVersions 0-5: the APIs of this node with their versions; the first request of most clients.
 
 An unknown version gets UNSUPPORTED_VERSION in version 0 (KIP-511), and the connection stays open. 1: throttle time. 3:
-name and version of the client, and features. 4: features with lowest level 0.
+name and version of the client, and features. 4: features with lowest level 0. 5: the cluster and the node that the
+client means to reach; at any other it gets REBOOTSTRAP_REQUIRED, since its addresses are outdated (KIP-1242).
 """
 
 import re
@@ -36,6 +37,7 @@ SUPPORTED_FEATURES: Final = (
     SupportedFeatureKey(METADATA_FEATURE, FIRST_METADATA_VERSION, LATEST_METADATA_VERSION),
     SupportedFeatureKey(TRANSACTION_FEATURE, 0, LATEST_TRANSACTION_VERSION),
 )
+NO_NODE: Final = -1
 WHO_SINCE: Final = 3
 LEVEL_0_SINCE: Final = 4
 """Older clients fail on a feature whose lowest level is 0 (KAFKA-17011)."""
@@ -53,7 +55,12 @@ def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -
     if header.api_version >= WHO_SINCE and not all(_SOFTWARE.fullmatch(word) for word in who):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
     caller.client_software = " ".join(who)
-    image = caller.listener.context.node.image
+    node = caller.listener.context.node
+    if (request.cluster_id is None) != (request.node_id == NO_NODE):
+        return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+    if request.cluster_id is not None and (request.cluster_id, request.node_id) != (node.cluster_id, node.broker_id):
+        return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
+    image = node.image
     levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
     if image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION:
         levels |= FIXED_FEATURES

@@ -20,6 +20,7 @@ from kio.serial import entity_reader, entity_writer
 from kio.static.primitive import Records, i32Timedelta, i64Timedelta
 
 from wire.messages import API
+from wire.messages.txn_offset_commit import TxnOffsetCommitRequest
 from wire.schema import NO_UUID, Array, Fixed, Nested, fields_in
 
 with warnings.catch_warnings():
@@ -33,6 +34,13 @@ with warnings.catch_warnings():
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
+KAFKA_4_4 = {("ApiVersions", 5), ("DeleteGroups", 3), ("TxnOffsetCommit", 6)}
+"""The versions that are newer than both."""
+
+
+def older_name(cls, name):
+    """A field as Kafka 4.3 calls it."""
+    return "generation_id" if (cls, name) == (TxnOffsetCommitRequest, "generation_id_or_member_epoch") else name
 
 
 class Kio:
@@ -42,7 +50,7 @@ class Kio:
 
     def has(self, api, version):
         """All but those that Kafka itself refuses: they are declared for one answer only."""
-        return api.name != "Produce" or version >= 3
+        return (api.name != "Produce" or version >= 3) and (api.name, version) not in KAFKA_4_4
 
     def encode(self, message, version):
         buffer = BytesIO()
@@ -67,7 +75,7 @@ def paired(cls, theirs, version):
     """Our fields of `version` beside theirs, in wire order; the names agree but for their leaving out the unit."""
     pairs = list(zip(fields_in(cls, version), dataclass_fields(theirs), strict=True))
     for ours, other in pairs:
-        assert other.name == ours.name or other.name + "_ms" == ours.name
+        assert older_name(cls, ours.name) in (other.name, other.name + "_ms")
     return pairs
 
 
@@ -139,8 +147,7 @@ class KafkaPython:
     name = "kafka-python"
 
     def has(self, api, version):
-        del version
-        return f"{api.name}Request" in kafka_classes()
+        return f"{api.name}Request" in kafka_classes() and (api.name, version) not in KAFKA_4_4
 
     def encode(self, message, version):
         theirs = kafka_classes()[type(message).__name__]
@@ -177,11 +184,11 @@ def to_kafka(message, struct, data_class, version):
     values = {}
     for ours in fields_in(type(message), version):
         value = getattr(message, ours.name)
-        field = kafka_field(struct, ours.name)
+        field = kafka_field(struct, older_name(type(message), ours.name))
         if field._type_str == "bitfield":
             values[field.name] = {bit for bit in range(32) if value >> bit & 1}
         elif ours.tag is None or value != ours.default:  # what it is given as a tagged field it always writes
-            values[ours.name] = value_to_kafka(ours.kind, value, field, version)
+            values[field.name] = value_to_kafka(ours.kind, value, field, version)
     return data_class(**values)
 
 
@@ -199,7 +206,7 @@ def value_to_kafka(kind, value, field, version):
 def from_kafka(theirs, cls, version):
     values = {}
     for ours in fields_in(cls, version):
-        field = kafka_field(theirs._struct, ours.name)
+        field = kafka_field(theirs._struct, older_name(cls, ours.name))
         value = getattr(theirs, field.name)
         if field._type_str == "bitfield":
             values[ours.name] = operations_from_kafka(value)

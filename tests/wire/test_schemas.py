@@ -8,6 +8,7 @@ from importlib.resources import files
 
 import pytest
 
+from tests.wire.oracles import KAFKA_4_4, older_name
 from wire.messages import API
 from wire.schema import EVER, NO_UUID, Array, Blob, Fixed, Nested, RecordBatches, Text, fields_of, min_bytes
 
@@ -122,8 +123,9 @@ def check_kind(described, kind, versions, path):
 def check_fields(described, cls, versions, path):
     """`versions` are those in which the struct is on the wire."""
     present = [one for one in described if among(versions, *parsed_versions(one["versions"]))]
-    assert [snake_case(one["name"]) for one in present] == [field.name for field in fields_of(cls)], path
-    for theirs, ours in zip(present, fields_of(cls), strict=True):
+    fields = [field for field in fields_of(cls) if field.first <= max(versions)]
+    assert [snake_case(one["name"]) for one in present] == [older_name(cls, one.name) for one in fields], path
+    for theirs, ours in zip(present, fields, strict=True):
         where = f"{path}.{ours.name}"
         on_wire = among(versions, *parsed_versions(theirs["versions"]))
         assert on_wire == among(versions, ours.first, ours.last), where
@@ -142,7 +144,7 @@ def test_a_declaration_is_kafkas_schema(api, cls):
     schema = schema_of(cls)
     assert schema["apiKey"] == api.key
     first, last = parsed_versions(schema["validVersions"])
-    declared = set(api.versions)
+    declared = {version for version in api.versions if (api.name, version) not in KAFKA_4_4}
     extra = {0, 1, 2} if api.name == "Produce" else set()  # declared to be answered UNSUPPORTED_VERSION (KAFKA-18659)
     assert declared - extra == among(range(first, last + 1), first, max(declared))
     flexible_first, flexible_last = parsed_versions(schema["flexibleVersions"])

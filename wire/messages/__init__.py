@@ -1,4 +1,4 @@
-"""Kafka's messages, one file for each API, from Kafka 4.3's protocol guide.
+"""Kafka's messages, one file for each API, from the schemas of Kafka 4.4.
 
 `API` has every declared API; a listener advertises those with a handler. tests/wire compares the encoding with two
 other implementations.

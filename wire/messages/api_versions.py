@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar
 from wire.messages.api import Api, ApiKey
 from wire.schema import Int16, Int32, Int64, Message, Versions, empty, since, tag
 
-VERSIONS = Versions(0, 4, flexible_from=3)
+VERSIONS = Versions(0, 5, flexible_from=3)
 
 
 class ApiVersionsRequest(Message, frozen=True):
@@ -17,6 +17,8 @@ class ApiVersionsRequest(Message, frozen=True):
 
     client_software_name: Annotated[str, since(3)] = ""
     client_software_version: Annotated[str, since(3)] = ""
+    cluster_id: Annotated[str | None, since(5)] = None
+    node_id: Annotated[Int32, since(5)] = -1
 
 
 class ApiVersion(Message, frozen=True):

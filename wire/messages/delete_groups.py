@@ -1,11 +1,11 @@
 """DeleteGroups: delete empty groups and their committed offsets (KIP-229)."""
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from wire.messages.api import Api, ApiKey
-from wire.schema import Int16, Int32, Message, Versions, empty
+from wire.schema import Int16, Int32, Message, Versions, empty, since
 
-VERSIONS = Versions(0, 2, flexible_from=2)
+VERSIONS = Versions(0, 3, flexible_from=2)
 
 
 class DeleteGroupsRequest(Message, frozen=True):
@@ -17,6 +17,7 @@ class DeleteGroupsRequest(Message, frozen=True):
 class DeletableGroupResult(Message, frozen=True):
     group_id: str = ""
     error_code: Int16 = 0
+    error_message: Annotated[str | None, since(3)] = None
 
 
 class DeleteGroupsResponse(Message, frozen=True):

@@ -1,11 +1,12 @@
 """TxnOffsetCommit: offsets of a group that take effect when their transaction commits (KIP-98, KIP-447)."""
 
 from typing import Annotated, ClassVar
+from uuid import UUID
 
 from wire.messages.api import Api, ApiKey
-from wire.schema import Int16, Int32, Int64, Message, Versions, empty, since
+from wire.schema import NO_UUID, Int16, Int32, Int64, Message, Versions, empty, since, until
 
-VERSIONS = Versions(0, 5, flexible_from=3)
+VERSIONS = Versions(0, 6, flexible_from=3)
 
 
 class TxnOffsetCommitRequestPartition(Message, frozen=True):
@@ -16,7 +17,8 @@ class TxnOffsetCommitRequestPartition(Message, frozen=True):
 
 
 class TxnOffsetCommitRequestTopic(Message, frozen=True):
-    name: str = ""
+    name: Annotated[str, until(5)] = ""
+    topic_id: Annotated[UUID, since(6)] = NO_UUID
     partitions: list[TxnOffsetCommitRequestPartition] = empty()
 
 
@@ -27,7 +29,7 @@ class TxnOffsetCommitRequest(Message, frozen=True):
     group_id: str = ""
     producer_id: Int64 = 0
     producer_epoch: Int16 = 0
-    generation_id: Annotated[Int32, since(3)] = -1
+    generation_id_or_member_epoch: Annotated[Int32, since(3)] = -1
     member_id: Annotated[str, since(3)] = ""
     group_instance_id: Annotated[str | None, since(3)] = None
     topics: list[TxnOffsetCommitRequestTopic] = empty()
@@ -39,7 +41,8 @@ class TxnOffsetCommitResponsePartition(Message, frozen=True):
 
 
 class TxnOffsetCommitResponseTopic(Message, frozen=True):
-    name: str = ""
+    name: Annotated[str, until(5)] = ""
+    topic_id: Annotated[UUID, since(6)] = NO_UUID
     partitions: list[TxnOffsetCommitResponsePartition] = empty()
 
 

@@ -1,10 +1,11 @@
-"""DeleteGroups 0-2: delete groups without members, with their committed offsets (KIP-229).
+"""DeleteGroups 0-3: delete groups without members, with their committed offsets (KIP-229).
 
-1: throttle time. 2: flexible. Answered once the deletion is in the coordinator's log.
+1: throttle time. 2: flexible. 3: a message with each error. Answered once the deletion is in the coordinator's log.
 """
 
 import asyncio
 from contextlib import suppress
+from typing import Final
 
 from api.kafka.context import Caller
 from broker.errors import OutcomeUnknownError
@@ -12,6 +13,11 @@ from broker.now_or_later import result_of
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from wire.messages.headers import RequestHeader
+
+MESSAGES: Final = {
+    ErrorCode.NON_EMPTY_GROUP: "The group is not empty: stop its members first.",
+    ErrorCode.GROUP_ID_NOT_FOUND: "The group id does not exist.",
+}
 
 
 def handle(caller: Caller, _: RequestHeader, request: DeleteGroupsRequest) -> asyncio.Future[DeleteGroupsResponse]:
@@ -28,9 +34,10 @@ async def _delete(caller: Caller, group_id: str) -> DeletableGroupResult:
     with suppress(RefusedError):  # `delete_group` refuses too, and logs it
         is_share_group = node.groups.is_share_group(group_id)
     if not is_share_group:
-        return DeletableGroupResult(group_id, await result_of(node.groups.delete_group(group_id, caller.identity)))
+        code = await result_of(node.groups.delete_group(group_id, caller.identity))
+        return DeletableGroupResult(group_id, code, MESSAGES.get(code))
     try:
         await node.shares.directory.delete(group_id, caller.identity)
     except (RefusedError, OutcomeUnknownError) as error:
-        return DeletableGroupResult(group_id, error.code)
+        return DeletableGroupResult(group_id, error.code, error.message)
     return DeletableGroupResult(group_id, ErrorCode.NONE)

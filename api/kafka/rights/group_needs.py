@@ -134,7 +134,7 @@ def delete_groups(rights: Rights, _: int, request: DeleteGroupsRequest) -> Remai
     )
     if not refused:
         return None
-    refusals = [DeletableGroupResult(group_id, error.code) for group_id, error in refused]
+    refusals = [DeletableGroupResult(group_id, error.code, error.message) for group_id, error in refused]
     return without(request, "groups_names", allowed, "results", refusals)
 
 

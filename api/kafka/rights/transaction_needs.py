@@ -1,10 +1,8 @@
 """What the APIs for transactions need: WRITE on the transactional id, rights for what is added, DESCRIBE to see."""
 
-from typing import Final
-
 from msgspec import structs
 
-from api.kafka.rights.needs import Remainder, Verdict, divide, topics
+from api.kafka.rights.needs import Remainder, Verdict, divide, without
 from api.kafka.rights.rights import Rights
 from api.kafka.transactions.add_partitions_to_txn import BROKERS_SINCE, refuse_topics
 from broker.steps import keep
@@ -67,15 +65,18 @@ def txn_offset_commit(rights: Rights, version: int, request: TxnOffsetCommitRequ
         add_offsets_to_txn(rights, version, request)
     except RefusedError as refused:
         return TxnOffsetCommitResponse(topics=[_not_committed(topic, refused) for topic in request.topics])
-    return _offsets_of_topics(rights, version, request)
+    allowed, refused_topics = divide(
+        request.topics, lambda topic: rights.topic_refusal(Operation.READ, topic.name, topic.topic_id)
+    )
+    if not refused_topics:
+        return None
+    return without(request, "topics", allowed, "topics", [_not_committed(*one) for one in refused_topics])
 
 
 def _not_committed(topic: TxnOffsetCommitRequestTopic, refused: RefusedError) -> TxnOffsetCommitResponseTopic:
     partitions = [TxnOffsetCommitResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
-    return TxnOffsetCommitResponseTopic(topic.name, partitions)
+    return TxnOffsetCommitResponseTopic(topic.name, topic.topic_id, partitions)
 
-
-_offsets_of_topics: Final = topics(Operation.READ, _not_committed)
 
 # -- operators
 

@@ -1,7 +1,8 @@
-"""TxnOffsetCommit 0-5: store offsets of a group that take effect when the transaction commits (T5).
+"""TxnOffsetCommit 0-6: store offsets of a group that take effect when the transaction commits (T5).
 
 2: leader epochs. 3: flexible; the member and its generation (KIP-447). 4: TRANSACTION_ABORTABLE. 5: needs no
-AddOffsetsToTxn (KIP-890). Each partition has its own code; unknown ones do not prevent the others.
+AddOffsetsToTxn (KIP-890). 6: topic ids; STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
+Each partition has its own code; unknown ones do not prevent the others.
 """
 
 import asyncio
@@ -12,10 +13,12 @@ from api.kafka.context import Caller
 from api.kafka.transactions.client_checks import check_usable, has_partition
 from broker.groups.offsets import Codes, CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.producer import Producer
+from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
@@ -25,6 +28,7 @@ LOADING_SINCE: Final = 2
 """Older clients fail on COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296)."""
 ABORTABLE_SINCE: Final = 4
 ADDS_SINCE: Final = 5
+IDS_SINCE: Final = 6
 
 
 def handle(
@@ -35,28 +39,39 @@ def handle(
 
 async def _answer(caller: Caller, version: int, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse:
     image = caller.listener.context.node.image
+    names = [_name_of(image, topic, version) for topic in request.topics]
     offsets = {
-        TopicPartition(topic.name, one.partition_index): CommittedOffset(
+        TopicPartition(name, one.partition_index): CommittedOffset(
             one.committed_offset, one.committed_leader_epoch, one.committed_metadata or ""
         )
-        for topic in request.topics
+        for topic, name in zip(request.topics, names, strict=True)
         for one in topic.partitions
-        if has_partition(image, topic.name, one.partition_index)
+        if name is not None and has_partition(image, name, one.partition_index)
     }
     codes = await _commit(caller, version, request, offsets) if offsets else {}
 
-    def result(name: str, index: int) -> TxnOffsetCommitResponsePartition:
+    def result(name: str | None, index: int) -> TxnOffsetCommitResponsePartition:
+        if name is None:
+            return TxnOffsetCommitResponsePartition(index, ErrorCode.UNKNOWN_TOPIC_ID)
         code = codes.get(TopicPartition(name, index), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         return TxnOffsetCommitResponsePartition(index, _known_code(code, version))
 
     return TxnOffsetCommitResponse(
         topics=[
             TxnOffsetCommitResponseTopic(
-                topic.name, [result(topic.name, one.partition_index) for one in topic.partitions]
+                topic.name, topic.topic_id, [result(name, one.partition_index) for one in topic.partitions]
             )
-            for topic in request.topics
+            for topic, name in zip(request.topics, names, strict=True)
         ]
     )
+
+
+def _name_of(image: Image, topic: TxnOffsetCommitRequestTopic, version: int) -> str | None:
+    """None for an unknown topic id."""
+    if version < IDS_SINCE:
+        return topic.name
+    known = image.topics.get(topic.topic_id)
+    return None if known is None else known.name
 
 
 async def _commit(
@@ -66,7 +81,7 @@ async def _commit(
         return dict.fromkeys(offsets, ErrorCode.INVALID_GROUP_ID)
     producer = Producer(request.producer_id, request.producer_epoch)
     commit = OffsetsToCommit(
-        request.group_id, request.member_id, request.group_instance_id, request.generation_id, offsets
+        request.group_id, request.member_id, request.group_instance_id, request.generation_id_or_member_epoch, offsets
     )
     node = caller.listener.context.node
     topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
@@ -87,7 +102,7 @@ async def _commit(
 
 def _known_code(code: ErrorCode, version: int) -> ErrorCode:
     match code:
-        case ErrorCode.GROUP_ID_NOT_FOUND | ErrorCode.STALE_MEMBER_EPOCH:
+        case ErrorCode.GROUP_ID_NOT_FOUND | ErrorCode.STALE_MEMBER_EPOCH if version < IDS_SINCE:
             return ErrorCode.ILLEGAL_GENERATION
         case ErrorCode.TRANSACTION_ABORTABLE if version < ABORTABLE_SINCE:
             return ErrorCode.INVALID_TXN_STATE

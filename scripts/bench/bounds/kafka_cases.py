@@ -19,7 +19,13 @@ from wire.schema import Array, Field, Fixed, Kind, Message, Nested, Text, fields
 
 WIDE: Final = "wide"
 """A topic with many partitions, and a group with offsets for all of them."""
-BY_NAME_UNTIL: Final = {ApiKey.PRODUCE: 12, ApiKey.FETCH: 12, ApiKey.OFFSET_COMMIT: 9, ApiKey.OFFSET_FETCH: 9}
+BY_NAME_UNTIL: Final = {
+    ApiKey.TXN_OFFSET_COMMIT: 5,
+    ApiKey.PRODUCE: 12,
+    ApiKey.FETCH: 12,
+    ApiKey.OFFSET_COMMIT: 9,
+    ApiKey.OFFSET_FETCH: 9,
+}
 PARTITION_FIELDS: Final = frozenset({"index", "partition", "partition_index", "partitions", "partition_indexes"})
 VALUES: Final[dict[str, Any]] = {
     **dict.fromkeys(("acks", "num_partitions", "replication_factor", "broker_ids", "replicas"), 1),

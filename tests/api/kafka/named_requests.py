@@ -31,6 +31,7 @@ VALUES: dict[str, Any] = {
     "session_epoch": -1,
     "partition_max_bytes": 1000,
     "cluster_id": None,
+    "node_id": -1,
     "endpoint_type": 1,
     "cursor": None,
     "response_partition_limit": 100,

@@ -182,3 +182,15 @@ async def test_features_are_listed_to_clients_that_can_read_them(client):
     assert ["kraft.metadata.version", "transaction.version", *FIXED_FEATURES] == [
         one.name for one in newer.finalized_features
     ]
+
+
+async def test_a_client_that_means_another_node_or_cluster_is_sent_to_its_bootstrap_servers(cluster, client):
+    here, elsewhere = cluster.running_nodes[0].cluster_id, ErrorCode.REBOOTSTRAP_REQUIRED
+    meant = {
+        (here, 1): ErrorCode.NONE,
+        (here, 2): elsewhere,
+        ("other", 1): elsewhere,
+        (here, -1): ErrorCode.INVALID_REQUEST,
+    }
+    for ids, code in meant.items():
+        assert code == (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1", *ids), 5)).error_code

@@ -1,24 +1,33 @@
 """Groups of KIP-848 at a real node: patterns and rights, and how both listeners show such a group."""
 
 from contextlib import closing
+from uuid import UUID
 
 import pytest
 from msgspec import structs
 
+from broker.transactions.calls import InitProducer
 from metadata.access.acls import Operation, ResourceType
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.group_requests import commit, coordinator
 from tests.api.kafka.raw_client import RawClient
 from tests.api.kafka.rights import CLOSED, allow, connect_as, coordinate, set_acls
 from tests.clusters import RealCluster, create
+from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
 from wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from wire.messages.delete_groups import DeleteGroupsRequest
 from wire.messages.describe_groups import DescribeGroupsRequest
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest
 from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from wire.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
 
 GROUPS = f"{C}/consumer-groups"
 
@@ -60,6 +69,10 @@ async def test_both_listeners_show_the_group(api):
     assert [("m/1", 45_000)] == await fields("/g/consumers", "consumer_id", "session_timeout_ms")
     assert [("m/1", 2), ("m/1", None)] == await fields("/g/lags", "consumer_id", "lag")
     assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert (
+        "stop its members"
+        in (await kafka.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"]))).results[0].error_message
+    )
     listed = await kafka.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=["Consumer"]))
     assert [ListedGroup("g", "consumer", "Stable", "consumer")] == listed.groups
     [member] = (await describe(kafka)).members
@@ -71,6 +84,27 @@ async def test_both_listeners_show_the_group(api):
     partition = api.cluster.running_nodes[0].groups.partition_of("g")
     path = f"{C}/topics/__consumer_offsets/partitions/{partition}/records?offset=0&format=decoded"
     assert "ConsumerGroupCurrentMemberAssignment" in str((await api("GET", path)).body)
+
+
+async def test_offsets_of_a_transaction_are_fenced_by_the_epoch_of_their_member(api):
+    async def send(version, epoch, topic_id=None):
+        topic = TxnOffsetCommitRequestTopic(
+            "t", topic_id or node.image.topic_ids["t"], [TxnOffsetCommitRequestPartition(1, 7)]
+        )
+        request = TxnOffsetCommitRequest("id", "g", *producer, epoch, "m/1", None, [topic])
+        return error_codes(await api.kafka.ask(ApiKey.TXN_OFFSET_COMMIT, request, version))
+
+    node = api.cluster.running_nodes[0]
+    await coordinate(node, transactions=True)
+    await node.transactions.init_producer(InitProducer("id", 60_000))
+    producer = node.transactions.describe("id").producer
+    epoch = (await beat(api.kafka, subscribed_topic_names=["t"])).member_epoch
+    assert [ErrorCode.ILLEGAL_GENERATION, ErrorCode.STALE_MEMBER_EPOCH] == await send(5, epoch - 1) + await send(
+        6, epoch - 1
+    )
+    assert [ErrorCode.UNKNOWN_TOPIC_ID] == await send(6, epoch, UUID(int=7))
+    assert [] == await send(6, epoch)
+    assert [("t", 1)] == [*node.groups.shard("g").offsets.unstable_partitions("g")]
 
 
 async def test_before_the_upgrade_a_member_learns_what_to_do(api, monkeypatch):

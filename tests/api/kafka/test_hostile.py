@@ -101,7 +101,7 @@ async def test_an_unknown_version_of_api_versions_gets_the_known_ones_in_version
     client.writer.write(framed(header(ApiKey.API_VERSIONS, 99, flexible=True) + b"\x05any\x051.0\0"))
     size, correlation_id, code, count, key, first, last = struct.unpack(">iihihhh", await client.reader.readexactly(20))
     assert (16, 1, ErrorCode.UNSUPPORTED_VERSION, 1) == (size, correlation_id, code, count)
-    assert (ApiKey.API_VERSIONS, 0, 4) == (key, first, last)
+    assert (ApiKey.API_VERSIONS, 0, 5) == (key, first, last)
     assert 0 == (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code
 
 
@@ -109,7 +109,7 @@ async def test_an_unknown_version_of_api_versions_gets_the_known_ones_in_version
 async def test_every_advertised_api_is_served(client, version):
     answer = await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"), version)
     advertised = {one.api_key: (one.min_version, one.max_version) for one in answer.api_keys}
-    expected = {0: (0, 13), 1: (4, 18), 2: (1, 11), 3: (0, 13), 18: (0, 4), 22: (0, 5), 23: (2, 4)}
+    expected = {0: (0, 13), 1: (4, 18), 2: (1, 11), 3: (0, 13), 18: (0, 5), 22: (0, 5), 23: (2, 4)}
     assert expected.items() <= advertised.items()
     assert advertised.keys() <= API.keys()
 

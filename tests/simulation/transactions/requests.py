@@ -65,7 +65,7 @@ class Requests(NamedTuple):
         return self._for_coordinator(ApiKey.END_TXN, 5 if self.raises_epochs else 4, message)
 
     def commit_offset(self, offset: int) -> Request:
-        topics = [TxnOffsetCommitRequestTopic(LASTING_TOPIC, [TxnOffsetCommitRequestPartition(0, offset)])]
+        topics = [TxnOffsetCommitRequestTopic(LASTING_TOPIC, partitions=[TxnOffsetCommitRequestPartition(0, offset)])]
         message = TxnOffsetCommitRequest(self.transactional_id, self.transactional_id, *self.producer, topics=topics)
         version = 5 if self.raises_epochs else 4
         return Request(OFFSETS_TOPIC, 0, ApiKey.TXN_OFFSET_COMMIT, version, message, _code_of_offset)

@@ -173,7 +173,10 @@ class Steps:
         txn, *producer = self._sender(**sender)
         topics = [
             TxnOffsetCommitRequestTopic(
-                name, [TxnOffsetCommitRequestPartition(index, offset, 0, "m" * metadata_bytes) for index in indexes]
+                name,
+                partitions=[
+                    TxnOffsetCommitRequestPartition(index, offset, 0, "m" * metadata_bytes) for index in indexes
+                ],
             )
             for name, indexes in self._topics(to)
         ]

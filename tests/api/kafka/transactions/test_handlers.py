@@ -31,7 +31,7 @@ from wire.messages.txn_offset_commit import (
 )
 
 PARTITION = [AddPartitionsToTxnTopic("t", [0])]
-OFFSET = [TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(0, 7)])]
+OFFSET = [TxnOffsetCommitRequestTopic("t", partitions=[TxnOffsetCommitRequestPartition(0, 7)])]
 
 
 @pytest.fixture
