@@ -4,6 +4,8 @@ Pure. Offsets and epochs continue. The records of the new kind are written befor
 `GroupCoordinator.start_groups`). Invariant (G1): each member holds afterwards all that it may still be reading.
 """
 
+from typing import Final
+
 from broker.coordination.effects import Now
 from broker.groups.assigning.subscriptions import Partition
 from broker.groups.classic.consumer_protocol import (
@@ -25,6 +27,9 @@ from broker.groups.records import group_record
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
 
+USUAL_ASSIGNORS: Final = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
+"""Their members need no user data in assignments, though librdkafka and sarama put some there."""
+
 
 def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> ConsumerGroup:
     """Put a group of KIP-848 in the place of a classic one; raises RefusedError(GROUP_ID_NOT_FOUND)."""
@@ -34,7 +39,7 @@ def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> Cons
     group = ConsumerGroup(classic.group_id, context, wall_ms=now.wall_ms)
     group.generation_id = group.assignment_epoch = max(FIRST_EPOCH, classic.generation_id)
     try:
-        if any(has_user_data(one.assignment) for one in members):
+        if classic.protocol_name not in USUAL_ASSIGNORS and any(has_user_data(one.assignment) for one in members):
             raise _not_converted("its assignor puts data of its own into assignments")
         _add_members(group, classic, members)
     except DecodeError as error:

@@ -8,6 +8,7 @@ from tests.broker.groups.consumer_conversation import Classic, Consumer, convers
 from wire.errors import ErrorCode
 
 ALL = "t0 t1 t2 t3"
+WITH_USER_DATA = consumer_protocol._encoded(consumer_protocol._Assignment([], b"own"))
 REJOIN = ErrorCode.REBALANCE_IN_PROGRESS
 
 
@@ -100,11 +101,18 @@ def test_an_empty_group_takes_the_kind_of_its_next_member(group, old):
     assert (ErrorCode.GROUP_ID_NOT_FOUND, True) == (new.beat(member_epoch=0), "'connect'" in new.answer.error_message)
 
 
-@pytest.mark.parametrize("assignment", [b"\0", consumer_protocol._encoded(consumer_protocol._Assignment([], b"own"))])
-def test_assignments_that_the_coordinator_could_not_make_keep_a_group_classic(group, old, assignment):
-    old.join()
-    group.sync(old.joined, {old.joined.member_id: assignment})
-    assert (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE) == (Consumer(group, "new").beat(), old.beat())
+@pytest.mark.parametrize(
+    ("assignor", "assignment", "codes"),
+    [
+        ("range", b"\0", (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE)),
+        ("stream", WITH_USER_DATA, (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE)),
+        ("cooperative-sticky", WITH_USER_DATA, (ErrorCode.NONE, REJOIN)),  # as librdkafka's leader sends it
+    ],
+)
+def test_only_assignments_that_the_coordinator_could_not_make_keep_a_group_classic(group, assignor, assignment, codes):
+    joined = group.joined(group.join(protocols={assignor: consumer_protocol.encode_subscription("t")}))
+    group.sync(joined, {joined.member_id: assignment})
+    assert codes == (Consumer(group, "new").beat(), group.heartbeat(joined))
 
 
 def test_only_consumers_with_a_common_protocol_join_as_classic_members(group, old):
