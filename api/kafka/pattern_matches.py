@@ -18,6 +18,7 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 
 PATTERNS_MAX: Final = 10_000
+CLIENTS_MAX: Final = 20_000
 IDLE_S: Final = 300.0
 """A pattern that no heartbeat has had for so long is forgotten."""
 
@@ -31,6 +32,8 @@ class _Pattern:
     names: frozenset[str] = frozenset()
     by_client: dict[Identity | None, Matches] = field(default_factory=dict)
     """None: all clients, while access control is off."""
+    shown: frozenset[str] = frozenset()
+    """The latest of them. Clients with the same rights share it, and the coordinator need not compare their names."""
 
 
 class PatternMatches:
@@ -74,9 +77,10 @@ class PatternMatches:
             if topics is not entry.tried:
                 await self._match_new_names(pattern, entry, topics)
             names = entry.names if client is None else await self._describable(entry.names, client)
-            if known is not None and known.topics == names:
-                names = known.topics  # the coordinator then need not compare them
-            entry.by_client[client] = Matches(pattern, names, version)
+            entry.shown = entry.shown if entry.shown == names else names
+            if len(entry.by_client) >= CLIENTS_MAX:
+                entry.by_client.clear()
+            entry.by_client[client] = Matches(pattern, entry.shown, version)
             return entry.by_client[client]
 
     async def _match_new_names(self, pattern: str, entry: _Pattern, topics: Mapping[str, object]) -> None:
