@@ -20,6 +20,7 @@ from tests.simulation.hunt import MUTANTS, hunt
 from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
+    GROUPS,
     ONE_FAILURE,
     OPERATOR,
     REPLICATION,
@@ -42,13 +43,15 @@ SEEDS_AT_A_TIME = 50
 CLOCK_SEEDS = 3
 FAST_TRANSACTION_SEEDS = 3
 LONG_TRANSACTION_SEEDS = 100
+FAST_GROUP_SEEDS = (1,)
+LONG_GROUP_SEEDS = 50
 FAST_OPERATOR_SEEDS = (4, 13, 26)
 LONG_OPERATOR_SEEDS = 100
 UNMASKED = [one for one in MUTANTS if not one.is_masked]
 QUICKLY_FOUND = (
     "acknowledged_on_local_append", "min_in_sync_ignored_at_the_watermark", "a_restarted_leader_keeps_its_epoch",
     "timers_by_the_wall_clock", "encrypted_answers_are_not_counted", "overtaken_call_accepted",
-    "a_successor_does_not_fence", "pending_offsets_visible",
+    "a_successor_does_not_fence", "pending_offsets_visible", "partitions_move_unconfirmed",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
     "delete_before_commit", "objects_without_aborts", "upload_to_the_high_watermark",
@@ -62,8 +65,12 @@ FOUND_IN_SECONDS = (
     "open_transactions_are_stable", "pending_offsets_forgotten_after_failover", "readers_miss_records",
     "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
     "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
+    "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
+    "old_epochs_commit_anything", "sessions_forgotten_after_failover",
 )  # fmt: skip
 FIRST_SEEDS = {
+    "revocations_forgotten_after_failover": 20,
+    "present_epochs_commit_anything": 4,
     "no_broker_epoch_check_at_a_join": 25,
     "no_leader_epoch_check_on_a_fetch": 4,
     "recovery_cuts_though_intact_batches_follow": 9,
@@ -190,6 +197,22 @@ def test_the_last_stable_offset_moves_on_within_ten_seconds_of_one_failure(failu
         assert checked(seed, ONE_FAILURE).standstills_s[failure] <= 10
 
 
+@pytest.mark.timeout(300)
+def test_a_partition_has_one_owner_whatever_fails() -> None:
+    drawn = sum((checked(seed, GROUPS).outcomes for seed in FAST_GROUP_SEEDS), Counter[str]())
+    assert drawn["moves"] >= 10
+    assert drawn["conversions from classic"]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.timeout(1_800)
+def test_a_partition_has_one_owner_in_many_more_runs() -> None:
+    all_ran = [checked(seed, GROUPS) for seed in range(LONG_GROUP_SEEDS)]
+    drawn = sum((ran.outcomes + ran.faults for ran in all_ran), Counter[str]())
+    assert {"conversions to classic", "STALE_MEMBER_EPOCH", "changes group", "add partition"} <= (+drawn).keys()
+
+
 def find(mutant: Mutant, record_property: RecordProperty) -> None:
     hunted = hunt(mutant, FIRST_SEEDS.get(mutant.name, 0))
     record_property(HUNTED, str(hunted))
@@ -238,11 +261,11 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STRL".index(promise[0]), int(promise[1:])
+    return "STGRL".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(
-    "kind", [TRANSACTIONS, *(pytest.param(one, marks=pytest.mark.long) for one in (REPLICATION, OPERATOR))]
+    "kind", [TRANSACTIONS, *(pytest.param(one, marks=pytest.mark.long) for one in (REPLICATION, OPERATOR, GROUPS))]
 )
 def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
     """The order of sets depends on hashes, which differ between processes; no run may depend on it."""
