@@ -54,6 +54,7 @@ def _type_of(row: Mapping[str, Any]) -> str:
 
 # -- list -------------------------------------------------------------------------------------------------------------
 
+_TYPES: Final = ("classic", "consumer", "share")
 _LIST_COLUMNS: Final = (
     Column("GROUP", "consumer_group_id"),
     Column("STATE", "state"),
@@ -69,11 +70,13 @@ _LIST_COLUMNS: Final = (
 @click.option(
     "--state", metavar="STATE", help="Only groups that are stable, empty, reconciling, preparing-rebalance..."
 )
-def list_groups(*, state: str | None) -> None:
+@click.option("--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="Only groups of this type.")
+def list_groups(*, state: str | None, kind: str | None) -> None:
     """List groups; with -q their names only."""
     invocation, client = _start()
     query = "" if state is None else f"?state={segment(state.replace('-', '_'))}"
     rows = [without_links(found) for found in client.get_list(GROUPS + query)]
+    rows = [row for row in rows if kind in (None, row["type"].lower())]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
             name = row["consumer_group_id"]
@@ -81,7 +84,9 @@ def list_groups(*, state: str | None) -> None:
     elif rows or invocation.is_machine_readable:
         print_rows(invocation, _LIST_COLUMNS, rows)
     else:
-        invocation.notice("No groups." if state else client.empty_text("groups", ": kraft consume TOPIC -g GROUP"))
+        invocation.notice(
+            "No groups." if state or kind else client.empty_text("groups", ": kraft consume TOPIC -g GROUP")
+        )
 
 
 # -- describe ---------------------------------------------------------------------------------------------------------
@@ -119,6 +124,7 @@ _MEMBER_COLUMNS: Final = (
     Column("HOST", "host", spare=1),
     Column("CLIENT-ID", "client_id", spare=1),
     Column("#PARTITIONS", "partitions_count"),
+    Column("PROTOCOL", lambda row: row.get("protocol", "CLASSIC"), spare=1),  # nodes of older releases have no other
     Column("ASSIGNMENT", lambda row: " ".join(row["assignment"]) or "-", wide=True),
     Column("INSTANCE-ID", "instance_id", wide=True),
 )

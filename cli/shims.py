@@ -22,6 +22,7 @@ SHIMS: Final = {
     "kafka-console-producer": "cli.kafka_tools.console:kafka_console_producer",
     "kafka-console-consumer": "cli.kafka_tools.console:kafka_console_consumer",
     "kafka-consumer-groups": "cli.kafka_tools.groups:kafka_consumer_groups",
+    "kafka-groups": "cli.kafka_tools.groups:kafka_groups",
     "kafka-configs": "cli.kafka_tools.configs:kafka_configs",
     "kafka-broker-api-versions": "cli.kafka_tools.health_checks:kafka_broker_api_versions",
     "kafka-cluster": "cli.kafka_tools.health_checks:kafka_cluster",

@@ -110,6 +110,10 @@ class Group(ABC):
     def assignor(self) -> str:
         """The name of the strategy that assigned the partitions; empty if none is in force."""
 
+    def protocol_of(self, _member: GroupMember, /) -> GroupType:
+        """The protocol that a member speaks."""
+        return self.type
+
     @abstractmethod
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         """The partitions that the member reads; none if they or the member are unknown."""

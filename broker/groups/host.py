@@ -70,6 +70,10 @@ class GroupHost(CoordinatorHost[GroupShard]):
     def is_share_group(self, group_id: str) -> bool:
         return group_id in self.shard(group_id).core.shares.groups
 
+    def serving_shards(self) -> list[GroupShard]:
+        """The shards that answer now; unlike `shards` it does not raise while others are loading."""
+        return [one for one in self._shards.values() if one.leads and one.is_loaded and not one.replica.is_cut_off]
+
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
         """The committed offsets of those partitions for which no commit or transaction is under way."""
         return self.shard(group_id).offsets.stable_offsets(group_id, partitions)

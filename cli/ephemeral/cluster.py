@@ -27,6 +27,7 @@ TIMES_MAX: Final = 10_000
 """A pipe has space for them."""
 SETTINGS: Final = (
     "group.initial.rebalance.delay.ms=0",  # a test starts its consumers one by one
+    "group.consumer.heartbeat.interval.ms=200",  # and the next one waits for the heartbeats of the others
     "offsets.topic.num.partitions=4",  # the first group waits until they all have a leader
     "transaction.state.log.num.partitions=4",
     "controller.quorum.wanted.voters=0",  # a test that kills a node finds the cluster as it left it

@@ -10,13 +10,16 @@ from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
 from cli.terminal.invocation import CONTEXT_SETTINGS
+from cli.terminal.plain_text import printable
 
 QUOTA_FIELDS: Final = {"users": "user", "clients": "client_id", "ips": "ip"}
 NOUNS: Final = {"user": "user-principal", "client_id": "client-id", "ip": "ip"}
-_NAMING: Final = {"--topic": "topics", "--user": "users", "--client": "clients", "--ip": "ips"}
+_NAMING: Final = {"--topic": "topics", "--group": "groups", "--user": "users", "--client": "clients", "--ip": "ips"}
 _DEFAULTS: Final = {"--user-defaults": "users", "--client-defaults": "clients", "--ip-defaults": "ips"}
 _CHANGE: Final = re.compile(r"\s*([^=,\s]+)\s*=\s*(\[.*?\]|[^,]*?)\s*(?:,|\Z)", re.DOTALL)
 EVERY: Final = ""
+_LISTS: Final = {"topics": ("topics", "topic_name"), "groups": ("consumer-groups", "consumer_group_id")}
+"""The types with settings of their own: the list of each, and the field with the name."""
 
 Entities = dict[str, str | None]
 """Names by type: None is the default entity, `EVERY` stands for a type without a name."""
@@ -28,7 +31,9 @@ Entities = dict[str, str | None]
 @click.option("--describe", "action", flag_value="describe", help="List settings.")
 @click.option("--add-config", "added", metavar="K1=V1,K2=[V2,V3]", multiple=True)
 @click.option("--delete-config", "deleted", metavar="K1,K2", multiple=True)
-@click.option("--all", "with_defaults", is_flag=True, help="With --describe of topics: inherited settings too.")
+@click.option(
+    "--all", "with_defaults", is_flag=True, help="With --describe of topics or groups: inherited settings too."
+)
 @click.option("--force", is_flag=True, expose_value=False, help="Accepted: this tool never asks.")
 @click.argument("naming", metavar="ENTITY", nargs=-1, type=click.UNPROCESSED)
 def kafka_configs(
@@ -41,10 +46,10 @@ def kafka_configs(
     with_defaults: bool,
     naming: tuple[str, ...],
 ) -> None:
-    """Show and change settings of topics, SCRAM credentials of users, and quotas.
+    """Show and change settings of topics and groups, SCRAM credentials of users, and quotas.
 
-    ENTITY is --entity-type topics|users|clients|ips with --entity-name NAME or --entity-default; or --topic, --user,
-    --client or --ip with a name; or --user-defaults, --client-defaults or --ip-defaults.
+    ENTITY is --entity-type topics|groups|users|clients|ips with --entity-name NAME or --entity-default; or --topic,
+    --group, --user, --client or --ip with a name; or --user-defaults, --client-defaults or --ip-defaults.
     """
     entities = _entities(naming)
     changes = _changes(added, deleted)
@@ -53,12 +58,13 @@ def kafka_configs(
     if changes and EVERY in entities.values():
         raise click.UsageError("--alter needs --entity-name or --entity-default for each --entity-type.")
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
-        if (topic := entities.get("topics")) is None:
+        kind = next(iter(entities.keys() & _LISTS), None)
+        if kind is None:
             _alter_clients(client, entities, changes) if changes else _describe_clients(client, entities)
         elif changes:
-            _alter_topic(client, topic, changes)
+            _alter_own(client, kind, entities[kind] or EVERY, changes)
         else:
-            _describe_topics(client, topic, with_defaults=with_defaults)
+            _describe_own(client, kind, entities[kind] or EVERY, with_defaults=with_defaults)
     if changes:
         named = ", ".join(f"{kind[:-1]} {name or '(default)'}" for kind, name in entities.items())
         click.echo(f"Completed updating config for {named}.")
@@ -93,10 +99,12 @@ def _entities(arguments: Sequence[str]) -> Entities:
 
 
 def _check_types(entities: Entities) -> None:
-    if set(entities) not in ({"topics"}, {"users"}, {"clients"}, {"users", "clients"}, {"ips"}):
-        raise click.UsageError("--entity-type must be topics, users, clients, ips, or users together with clients.")
-    if entities == {"topics": None}:
-        raise click.UsageError("Topics have no --entity-default: name one.")
+    if set(entities) not in ({"topics"}, {"groups"}, {"users"}, {"clients"}, {"users", "clients"}, {"ips"}):
+        raise click.UsageError(
+            "--entity-type must be topics, groups, users, clients, ips, or users together with clients."
+        )
+    if entities in ({"topics": None}, {"groups": None}):
+        raise click.UsageError("Topics and groups have no --entity-default: name one.")
 
 
 def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | None]:
@@ -113,25 +121,26 @@ def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | No
     return changes
 
 
-# -- topics ------------------------------------------------------------------------------------------------------------
+# -- topics and groups -------------------------------------------------------------------------------------------------
 
 
-def _alter_topic(client: HttpClient, topic: str, changes: Mapping[str, str | None]) -> None:
+def _alter_own(client: HttpClient, kind: str, name: str, changes: Mapping[str, str | None]) -> None:
     data = [
         {"name": key, "operation": "DELETE"}
         if value is None
         else {"name": key, "operation": "SET", "value": value.removeprefix("[").removesuffix("]")}
         for key, value in changes.items()
     ]
-    client.send("POST", f"{CLUSTER}/topics/{segment(topic)}/configs:alter", {"data": data}, repeatable=True)
+    client.send("POST", f"{CLUSTER}/{kind}/{segment(name)}/configs:alter", {"data": data}, repeatable=True)
 
 
-def _describe_topics(client: HttpClient, topic: str, *, with_defaults: bool) -> None:
-    for name in [topic] if topic else sorted(one["topic_name"] for one in client.get_list(f"{CLUSTER}/topics")):
-        found = client.get_list(f"{CLUSTER}/topics/{segment(name)}/configs")
-        click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for topic {name} are:")
+def _describe_own(client: HttpClient, kind: str, only: str, *, with_defaults: bool) -> None:
+    path, field = _LISTS[kind]
+    for name in [only] if only else sorted(one[field] for one in client.get_list(f"{CLUSTER}/{path}")):
+        found = client.get_list(f"{CLUSTER}/{kind}/{segment(name)}/configs")
+        click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for {kind[:-1]} {printable(name)} are:")
         for one in found:
-            if with_defaults or one["source"] == "DYNAMIC_TOPIC_CONFIG":
+            if with_defaults or not one["is_default"]:
                 synonyms = ", ".join(f"{s['source']}:{s['name']}={s['value']}" for s in one.get("synonyms", ()))
                 click.echo(f"  {one['name']}={one['value']} sensitive=false synonyms={{{synonyms}}}")
 

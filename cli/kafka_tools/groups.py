@@ -1,4 +1,4 @@
-"""`kafka-consumer-groups` as a shim: Kafka's options become the arguments of `kraft group`."""
+"""`kafka-consumer-groups` and `kafka-groups` as shims: Kafka's options become the arguments of `kraft group`."""
 
 import re
 from collections.abc import Sequence
@@ -23,7 +23,10 @@ _DURATION_S: Final = (86_400, 3_600, 60, 1)
 @click.option("--group", "groups", metavar="GROUP", multiple=True)
 @click.option("--all-groups", is_flag=True, help="With --describe.")
 @click.option("--members", is_flag=True, help="With --describe: show members.")
-@click.option("--state", is_flag=True, help="With --describe: show state and coordinator.")
+@click.option(
+    "--state", is_flag=False, flag_value="", metavar="[STATE]", help="Show states; with --list: only those in this one."
+)
+@click.option("--type", "kind", is_flag=False, flag_value="", metavar="[TYPE]", help="With --list: as --state.")
 @click.option("--offsets", is_flag=True, help="With --describe: the default.")
 @click.option("--verbose", is_flag=True, help="More columns.")
 @click.option("--topic", "topics", metavar="TOPIC[:N,N]", multiple=True)
@@ -45,7 +48,8 @@ def kafka_consumer_groups(
     groups: tuple[str, ...],
     all_groups: bool,
     members: bool,
-    state: bool,
+    state: str | None,
+    kind: str | None,
     offsets: bool,  # noqa: ARG001 - accepted, as its help says
     verbose: bool,
     topics: tuple[str, ...],
@@ -64,13 +68,13 @@ def kafka_consumer_groups(
         raise click.UsageError("Name an action: --list, --describe, --reset-offsets or --delete.")
     arguments = bootstrap_arguments(chosen_servers(bootstrap_server, zookeeper))
     if action == "list":
-        return [*arguments, "-q", "group", "list"]
+        return [*arguments, *_list(state, kind)]
     if not groups and not (all_groups and action == "describe"):
         raise click.UsageError("Name the group: --group GROUP.")
     if action == "delete":
         return [*arguments, "group", "delete", "--", *groups]
     if action == "describe":
-        shown = [*(["--members"] if members else []), *(["--state"] if state else [])]
+        shown = [*(["--members"] if members else []), *([] if state is None else ["--state"])]
         wide = ["--format", "wide"] if verbose else []
         return [*arguments, "group", "describe", *shown, *wide, "--", *(() if all_groups else groups)]
     if len(groups) != 1:
@@ -87,6 +91,23 @@ def kafka_consumer_groups(
         ("--by", None if shift_by is None else str(shift_by)),
     ]
     return [*arguments, "group", "seek", *_seek(chosen, topics, execute=execute), "--", groups[0]]
+
+
+@click.command(context_settings=CONTEXT_SETTINGS)
+@bootstrap_options
+@click.option("--list", is_flag=True, required=True, expose_value=False, help="List the groups with their types.")
+@click.option("--group-type", "kind", metavar="TYPE", help="Only those of the type classic, consumer or share.")
+@click.option("--share", is_flag=True, help="The same as --group-type share.")
+def kafka_groups(*, bootstrap_server: str | None, zookeeper: str | None, kind: str | None, share: bool) -> list[str]:
+    """List groups of all types: the options of Kafka's tool, done by kraft group list."""
+    arguments = bootstrap_arguments(chosen_servers(bootstrap_server, zookeeper))
+    return [*arguments, *_list("", "share" if share else kind)]
+
+
+def _list(state: str | None, kind: str | None) -> list[str]:
+    """An empty text shows the column, and None of both only the names."""
+    filters = [f"{option}={value}" for option, value in (("--state", state), ("--type", kind)) if value]
+    return [*(["-q"] if state is None and kind is None else []), "group", "list", *filters]
 
 
 def _seek(chosen: Sequence[tuple[str, str | None]], topics: Sequence[str], *, execute: bool) -> list[str]:

@@ -8,6 +8,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer
 from kraft_bundle import testing
 
 from cli.client.bootstrap import parse_server
@@ -17,6 +18,7 @@ from cli.main import run
 from cli.records.group_consumer import GroupConsumer
 from cli.terminal.failure import ExitCode, Failure
 from tests.cli.real_cluster import Cluster
+from tests.waiting import wait_until
 
 HEADINGS = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID HOST CLIENT-ID"
 
@@ -26,6 +28,7 @@ def cluster(tmp_path_factory):
     found = Cluster(tmp_path_factory.mktemp("groups"))
     with testing.cluster(settings={"offsets.topic.num.partitions": 3}) as made:
         found.environment["KRAFT_DATA_DIR"] = str(made.data_directory)
+        found.kafka_servers = made.bootstrap_servers
         yield found
 
 
@@ -265,3 +268,30 @@ def test_a_group_has_settings_before_it_exists(cluster):
     assert "from 100 to" in refusal(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=5")[1]
     assert 0 == here(cluster, "group", "config", "later", "-d", "consumer.session.timeout.ms")[0]
     assert {} == own()
+
+
+def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(cluster):
+    def has_partitions(count):
+        consumer.poll(0.05)
+        return count == len(consumer.assignment())
+
+    def shim(*arguments):
+        return here(cluster, "shims", *arguments, "--bootstrap-server", cluster.kafka_servers)[1]
+
+    make(cluster, "both", "-p", "2")
+    cluster.run("produce", "both", "-p", "0", stdin=b"a\n")
+    shim("kafka-configs", "--alter", "--group", "mixed", "--add-config", "consumer.heartbeat.interval.ms=100")
+    assert "consumer.heartbeat.interval.ms=100 " in shim("kafka-configs", "--describe", "--group", "mixed")
+    classic, _ = member(cluster, "both", "mixed", 1)
+    settings = {"bootstrap.servers": cluster.kafka_servers, "group.id": "mixed", "group.protocol": "consumer"}
+    with classic, contextlib.closing(Consumer(settings)) as consumer:
+        try:
+            consumer.subscribe(["both"])
+            wait_until(lambda: has_partitions(1), "it has its half")
+            members = rows(cluster, "describe", "mixed", "--members")
+            assert [("CLASSIC", 1), ("CONSUMER", 1)] == [(one["protocol"], one["partitions_count"]) for one in members]
+            assert "CONSUMER (mixed)" in shim("kafka-groups", "--list", "--group-type", "consumer")
+            assert "mixed" not in shim("kafka-consumer-groups", "--list", "--type", "classic")
+        finally:
+            classic.terminate()
+        wait_until(lambda: has_partitions(2), "it has all")

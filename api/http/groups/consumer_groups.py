@@ -72,7 +72,7 @@ async def list_consumers(request: web.Request) -> web.StreamResponse:
 
 async def _consumers(received: GroupRequest) -> web.StreamResponse:
     links, group = Links(received.request), find_group(received)
-    data = (consumer_resource(links, group.group_id, member) for member in list(group.members))
+    data = (consumer_resource(links, group, member) for member in list(group.members))
     return await links.reply(ConsumerDataList, f"{group_path(group.group_id)}/consumers", data)
 
 
@@ -82,7 +82,7 @@ async def get_consumer(request: web.Request) -> web.StreamResponse:
 
 async def _consumer(received: GroupRequest) -> web.Response:
     group = find_group(received)
-    return json_reply(consumer_resource(Links(received.request), group.group_id, _find_member(received, group)))
+    return json_reply(consumer_resource(Links(received.request), group, _find_member(received, group)))
 
 
 async def list_assignments(request: web.Request) -> web.StreamResponse:

@@ -48,6 +48,8 @@ class ConsumerData(Resource, tag="KafkaConsumer"):
     client_id: str
     host: str
     """The client's address."""
+    protocol: TypeName
+    """CLASSIC in a group of the type CONSUMER: the member has not moved yet."""
     session_timeout_ms: int
     rebalance_timeout_ms: int
     assignments: Relationship
@@ -108,16 +110,17 @@ def consumer_path(group_id: str, member_id: str) -> str:
     return f"{group_path(group_id)}/consumers/{quote(member_id, safe='')}"
 
 
-def consumer_resource(links: Links, group_id: str, member: GroupMember) -> ConsumerData:
-    path = consumer_path(group_id, member.member_id)
+def consumer_resource(links: Links, group: Group, member: GroupMember) -> ConsumerData:
+    path = consumer_path(group.group_id, member.member_id)
     return ConsumerData(
         metadata=links.metadata(path),
         cluster_id=links.cluster_id,
-        consumer_group_id=group_id,
+        consumer_group_id=group.group_id,
         consumer_id=member.member_id,
         instance_id=member.instance_id,
         client_id=member.client_id,
         host=member.client_host,
+        protocol=group.protocol_of(member).name,
         session_timeout_ms=member.session_timeout_ms,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
         assignments=links.relationship(f"{path}/assignments"),

@@ -1,4 +1,4 @@
-"""Offsets and lags of the consumer groups that this node coordinates.
+"""States, members, offsets and lags of the groups that this node coordinates.
 
 Partitions may have other leaders, so the lags are gathered in the background, from the first scrape on and as long as
 scrapes go on; a scrape only writes what was found last. Beyond `SERIES_MAX` committed offsets, the lags of further
@@ -8,6 +8,7 @@ groups are one sum without a group; those of topics without series of their own 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import suppress
 from contextvars import Context as TaskContext
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -83,7 +84,21 @@ class GroupSeries:
             await turns.pause_if_due()
         for labels, lag in sums.items():
             lags.add(lag, labels)
-        return [offsets, lags]
+        return [offsets, lags, *await self._states(turns)]
+
+    async def _states(self, turns: LoopTurns) -> list[Family]:
+        counts = gauge("kraft_groups", "Groups that this node coordinates, by type and state.")
+        members = gauge("kafka_consumergroup_members", "Members of a group that has any.")
+        states, with_members = Counter[tuple[str, str]](), 0
+        for shard in self._context.node.groups.serving_shards():
+            for group in list(shard.groups.values()):
+                states[group.type, group.state] += 1
+                if group.members and (with_members := with_members + 1) <= SERIES_MAX:
+                    members.add(len(group.members), labels_of(consumergroup=group.group_id))
+                await turns.pause_if_due()
+        for (kind, state), count in sorted(states.items()):
+            counts.add(count, labels_of(type=kind, state=state))
+        return [counts, members]
 
     async def close(self) -> None:
         if self._gathering is not None:

@@ -11,7 +11,7 @@ from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.classic.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.consumer.members import Member, Members
 from broker.groups.context import GroupContext
-from broker.groups.group import CONSUMER, Group, GroupType
+from broker.groups.group import CONSUMER, Group, GroupMember, GroupType
 from broker.groups.offsets import OffsetsToCommit, TopicPartition
 from metadata.group_configs import CONSUMER_SESSION_TIMEOUT
 from wire.errors import ErrorCode
@@ -54,6 +54,9 @@ class ConsumerFacts(Group):
         """The one that most members ask for."""
         votes = self.members.assignors
         return max(ASSIGNORS, key=votes.__getitem__) if votes else DEFAULT_ASSIGNOR
+
+    def protocol_of(self, member: GroupMember, /) -> GroupType:
+        return GroupType.CLASSIC if isinstance(member, Member) and member.is_classic else self.type
 
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         member = self.members.get(member_id)

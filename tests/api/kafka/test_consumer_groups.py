@@ -66,7 +66,9 @@ async def test_both_listeners_show_the_group(api):
     stale = await kafka.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=[OffsetFetchRequestGroup("g", "m/1", 9)]))
     assert ErrorCode.STALE_MEMBER_EPOCH == stale.groups[0].error_code
     assert [("CONSUMER", "STABLE", "uniform")] == await fields("?state=stable", "type", "state", "partition_assignor")
-    assert [("m/1", 45_000)] == await fields("/g/consumers", "consumer_id", "session_timeout_ms")
+    assert [("m/1", 45_000, "CONSUMER")] == await fields(
+        "/g/consumers", "consumer_id", "session_timeout_ms", "protocol"
+    )
     assert [("m/1", 2), ("m/1", None)] == await fields("/g/lags", "consumer_id", "lag")
     assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
     assert (
@@ -81,6 +83,9 @@ async def test_both_listeners_show_the_group(api):
     second = await beat(kafka, version=0, member_id="", subscribed_topic_names=["t"])
     [classic] = (await kafka.ask(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(["g"]))).groups
     assert ("CompletingRebalance", second.member_id) == (classic.group_state, classic.members[1].member_id)
+    metrics = str((await api("GET", "/metrics")).body)
+    assert 'kraft_groups{type="consumer",state="Reconciling"} 1' in metrics
+    assert 'kafka_consumergroup_members{consumergroup="g"} 2' in metrics
     partition = api.cluster.running_nodes[0].groups.partition_of("g")
     path = f"{C}/topics/__consumer_offsets/partitions/{partition}/records?offset=0&format=decoded"
     assert "ConsumerGroupCurrentMemberAssignment" in str((await api("GET", path)).body)
