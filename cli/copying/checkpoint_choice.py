@@ -9,7 +9,7 @@ from archive.store import DamagedFileError, MissingFileError, NewerFormatError, 
 from cli.copying.backup_run import UNFINISHED
 from cli.copying.checkpoint_texts import checkpoint_facts, lines_text, names_text, size_of
 from cli.copying.cluster_state import select_topics
-from cli.copying.stored_records import read_manifest_of, read_pieces
+from cli.copying.stored_records import CurrentCopies, read_manifest_of, read_pieces
 from cli.copying.workers import Progress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
@@ -93,17 +93,26 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
     """Raise Failure with every partition that has a missing or damaged file; objects are read, or only looked for."""
     copies = copies_in(store, checkpoint)
     progress = Progress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
-    problems = []
+    problems, current_copies = [], CurrentCopies(store, checkpoint)
 
     async def check(job: tuple[str, PartitionFiles, PartitionCopy]) -> None:
-        name, files, copy = job
-        try:
-            manifest = await read_manifest_of(files, copy)
+        name, files, first_copy = job
+        offset = 0
+
+        async def check_rest(copy: PartitionCopy) -> None:
+            nonlocal offset
+            if copy.manifest is None:
+                return
+            manifest, offset = await read_manifest_of(files, copy), max(offset, copy.start_offset)
             if not reads_objects:
-                await files.check_presence(manifest, copy.start_offset)
-            else:
-                async for piece in read_pieces(files, manifest, copy.start_offset):
-                    progress.add(len(piece.slice.data))
+                await files.check_presence(manifest, offset)
+                return
+            async for piece in read_pieces(files, manifest, offset):
+                offset = piece.slice.next_offset
+                progress.add(len(piece.slice.data))
+
+        try:
+            await current_copies.read(files, first_copy, check_rest)
         except (DamagedFileError, MissingFileError) as error:
             problems.append(f"{name}: {error}")
         progress.add(partitions=1)

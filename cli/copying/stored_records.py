@@ -1,18 +1,55 @@
 """Reads a partition's copy as a reader of committed records would see it, in pieces of a few MiB with checked CRCs."""
 
-from collections.abc import AsyncGenerator, Iterator
-from typing import Final
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from typing import Final, TypeVar
 
-from archive.checkpoints import PartitionCopy
+from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint
 from archive.frames import damaged_file
 from archive.manifests import Manifest
 from archive.objects import BLOCK_BYTES, ObjectHead
 from archive.partition_files import PartitionFiles
+from archive.store import MissingFileError, Store
 from broker.replication.fetched import Fetched, visible_batches
 from logstore.log_answers import LogSlice
 from wire.record_batch import RecordBatch
 
 PIECE_BLOCKS: Final = 4
+
+T = TypeVar("T")
+
+
+class CurrentCopies:
+    """Follows the checkpoints of a cluster that still runs: it deletes the files of all but its last two."""
+
+    def __init__(self, store: Store, checkpoint: Checkpoint) -> None:
+        self._store = store
+        self._number = checkpoint.number
+        self._is_swept = checkpoint.token is not None
+        self._topics = {topic.topic_id: topic for topic in checkpoint.topics}
+        self._reading = asyncio.Lock()
+
+    async def read(
+        self, files: PartitionFiles, copy: PartitionCopy, work: Callable[[PartitionCopy], Awaitable[T]]
+    ) -> T:
+        """Call `work` with the copy, and again with a later one whenever a file has been swept."""
+        while True:
+            try:
+                return await work(copy)
+            except MissingFileError:
+                later = await self._later_copy(files) if self._is_swept else None
+                if later is None or later == copy or later.end_offset < copy.end_offset:
+                    raise
+                copy = later
+
+    async def _later_copy(self, files: PartitionFiles) -> PartitionCopy | None:
+        async with self._reading:
+            number = max(await checkpoint_numbers(self._store), default=0)
+            if number > self._number:
+                newest = await read_checkpoint(self._store, number)
+                self._number, self._topics = number, {topic.topic_id: topic for topic in newest.topics}
+        topic = self._topics.get(files.topic_id)
+        return topic.partitions[files.partition] if topic is not None and topic.has_records else None
 
 
 async def read_manifest_of(files: PartitionFiles, copy: PartitionCopy) -> Manifest:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from archive.checkpoints import Checkpoint, TopicCopy
+from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable
 from archive.partition_files import PartitionFiles
 from archive.store import Store
 from cli.client.cluster_partitions import list_topics, topic_path
@@ -18,7 +18,7 @@ from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
 from cli.copying.partition_restore import PartitionRestore
 from cli.copying.partition_routes import PartitionRoutes
-from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
+from cli.copying.stored_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import Progress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
@@ -72,11 +72,18 @@ class TopicRestore:
             _Topic(
                 copy=copy,
                 name=choices.prefix + copy.name,
-                source=f"{self._source_of(copy)}{checkpoint.number}:{checkpoint.created_ms}",
+                source=self._mirror_source(copy),
                 configs={**copy.retention, **copy.configs, **choices.configs},
             )
             for copy in checkpoint.topics
         ]
+
+    def _mirror_source(self, copy: TopicCopy) -> str:
+        """In a cluster's store an uncompacted topic has one history, so a later checkpoint continues its restore."""
+        checkpoint = self._checkpoint
+        if checkpoint.token is not None and (is_adoptable(copy) or not copy.has_records):
+            return f"store:{uuid_to_text(copy.topic_id)}"
+        return f"{self._source_of(copy)}{checkpoint.number}:{checkpoint.created_ms}"
 
     def _source_of(self, copy: TopicCopy) -> str:
         return f"{self._checkpoint.cluster_id}:{uuid_to_text(copy.topic_id)}:checkpoint:"
@@ -217,11 +224,17 @@ class TopicRestore:
         partitions = [(topic, index) for topic in self._topics for index in range(len(topic.copy.partitions))]
         progress = Progress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
 
+        current_copies = CurrentCopies(self._store, self._checkpoint)
+
         async def write(client: HttpClient, job: tuple[_Topic, int]) -> None:
             topic, index = job
             files, name = PartitionFiles(self._store, topic.copy.topic_id, index), f"{topic.name}-{index}"
             routes = PartitionRoutes(client, topic_name=topic.name, topic_id=str(topic.topic_id), partition=index)
-            await PartitionRestore(files, topic.copy.partitions[index], routes, name=name).run(progress)
+            await current_copies.read(
+                files,
+                topic.copy.partitions[index],
+                lambda copy: PartitionRestore(files, copy, routes, name=name).run(progress),
+            )
             progress.add(partitions=1)
 
         with progress.line:

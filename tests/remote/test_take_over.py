@@ -1,13 +1,15 @@
 """A store has one owner. Another cluster changes nothing in it, until `kraft restore --take-over`."""
 
+import asyncio
 import shutil
 
 import pytest
 
+from archive.partition_files import PartitionFiles
 from cli.copying import take_over
 from cli.terminal.failure import Failure
 from metadata.image import EPOCH_STEP
-from tests.copying.sites import records
+from tests.copying.sites import records, running_site
 from tests.remote.sites import TIERED, files_in, stored_site
 from tests.waiting import until
 
@@ -118,6 +120,36 @@ async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_sto
         await kraft(rehearsal, "backup", code=5)
         assert (before[0], 0) == (await rehearsal.read(), rehearsal.replica().log.log_start_offset)
     assert files == files_in(folder)
+
+
+@pytest.mark.parametrize("way", ["restore", "dry run", "restore again"])
+async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, folder, kraft, monkeypatch, way):
+    await site.create(**TIERED)
+    for _ in range(3):
+        await site.fill(20)
+        await site.checkpoint()
+    loop, read_head, has_swept = asyncio.get_running_loop(), PartitionFiles.read_head, []
+
+    async def go_on():
+        await site.fill(20)
+        await site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 55})
+        for _ in range(3):
+            await site.checkpoint()
+
+    async def read_after_a_sweep(files, entry):
+        if asyncio.get_running_loop() is not loop and entry.base_offset and not has_swept:
+            has_swept.append(await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(go_on(), loop)))
+            if way == "restore again":
+                raise Failure("interrupted")
+        return await read_head(files, entry)
+
+    monkeypatch.setattr(PartitionFiles, "read_head", read_after_a_sweep)
+    async with running_site(tmp_path / "rehearsal") as rehearsal:
+        if way == "restore again":
+            await kraft(rehearsal, "restore", folder, code=1)
+        await kraft(rehearsal, "restore", folder, *["--dry-run"] * (way == "dry run"))
+        assert has_swept
+        assert way == "dry run" or await site.read() == await rehearsal.read()
 
 
 async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more(site, tmp_path, folder, kraft):
