@@ -27,6 +27,16 @@ _KEYS: Final = {
 _RETRIES: Final = 3
 _WRONG_KEYS: Final = frozenset({"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"})
 _CAUSE_CHARACTERS_MAX: Final = 200
+_CAUSES: Final = (
+    (r"status code: (\d{3}[\w ]*)", r"the server answers \1"),
+    (r"redirect without LOCATION", "the bucket is in another region: name that in the URL, as ?region=NAME"),
+    (r"TimedOut|kind: Timeout", "the server does not answer in time"),
+    (r"InvalidCertificate\(\s*(\w+)", r"its certificate is not trusted (\1); SSL_CERT_FILE names a private authority"),
+    (r"InvalidMessage\(", "the server does not speak HTTPS: correct the endpoint"),
+    (r"ETag Header missing", "the server does not answer as S3 does: correct the endpoint"),
+    (r'(?s).*(?:message|error): "([^"\n]+)"', r"the server cannot be reached (\1)"),
+)
+"""What the library's report has if the server has sent no error code, and what that means."""
 
 
 class S3Store:
@@ -123,10 +133,7 @@ def _cause(code: str, text: str) -> str:
     if code:
         message = re.search(r"<Message>([^<]*)</Message>", text)
         return f"the server answers {code}" + (f": {message[1][:_CAUSE_CHARACTERS_MAX]}" if message else "")
-    if status := re.search(r"status code: (\d{3}[\w ]*)", text):
-        return f"the server answers {status[1]}"
-    if "TimedOut" in text or "kind: Timeout" in text:
-        return "the server does not answer in time"
-    system = re.findall(r'(?:message|error): "([^"\n]+)"', text)
-    cause = f"the server cannot be reached ({system[-1]})" if system else text.partition("\n")[0]
-    return cause[:_CAUSE_CHARACTERS_MAX]
+    for pattern, cause in _CAUSES:
+        if found := re.search(pattern, text):
+            return found.expand(cause)[:_CAUSE_CHARACTERS_MAX]
+    return text.partition("\n")[0][:_CAUSE_CHARACTERS_MAX]

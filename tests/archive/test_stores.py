@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from archive import s3_store
 from archive.folder_store import FolderStore
 from archive.opening import open_store
 from archive.store import DamagedFileError, MissingFileError, StoreError
@@ -108,6 +109,30 @@ async def test_a_server_that_is_down_is_named():
         store = open_store(parse_store_url(f"s3://bucket?endpoint=http://127.0.0.1:{closed.getsockname()[1]}"), KEYS)
         with pytest.raises(StoreError, match=r"cannot be reached \(Connection refused"):
             await store.read("a")
+
+
+@pytest.mark.parametrize(
+    ("scheme", "status", "body", "cause"),
+    [
+        ("http", 507, "<Error><Code>Full</Code><Message>no space</Message></Error>", "answers Full: no space$"),
+        ("http", 403, f"<Code>Denied</Code><Message>{' '.join(KEYS.values())}</Message>", r"\[hidden\] \[hidden\]$"),
+        ("http", 502, "<html>", "answers 502 Bad Gateway$"),
+        ("http", 301, "", "another region"),
+        ("http", 200, "<html>", "does not answer as S3 does"),
+        ("https", 200, "", "does not speak HTTPS"),
+    ],
+)
+async def test_a_refusal_is_one_line_with_its_cause_and_without_a_key(monkeypatch, scheme, status, body, cause):
+    async def answer(reader, writer):
+        await (reader.readuntil(b"the file") if scheme == "http" else reader.read(5000))
+        writer.write(f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}".encode())
+        writer.close()
+
+    monkeypatch.setattr(s3_store, "_RETRIES", 0)
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        url = f"s3://bucket?endpoint={scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        with pytest.raises(StoreError, match=cause):
+            await open_store(parse_store_url(url), KEYS).put("a", b"the file")
 
 
 @pytest.mark.parametrize("environment", [{}, {"AWS_ACCESS_KEY_ID": "only"}, dict.fromkeys(KEYS, " ")])
