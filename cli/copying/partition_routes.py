@@ -15,6 +15,7 @@ from cli.client.http_client import Answer, HttpClient, RequestFailure
 from cli.copying.cluster_state import STORE_FILE
 from cli.copying.workers import ATTEMPT_S
 
+QUOTA_WAITS_MAX: Final = 100
 _BATCHES: Final = {"Content-Type": "application/vnd.kafka.recordbatch"}
 
 
@@ -92,6 +93,19 @@ class PartitionRoutes:
 
     async def _request(
         self, method: str, query: str, headers: Mapping[str, str], body: bytes | bytearray | None = None
+    ) -> Answer:
+        """A quota only slows a copy down, although the wait for a few objects may exceed the timeout."""
+        for _ in range(QUOTA_WAITS_MAX):
+            try:
+                return await self._attempt(method, query, headers, body)
+            except RequestFailure as failure:
+                if failure.status != 429:
+                    raise
+                await asyncio.sleep(failure.document.get("retry_after_s") or 1)
+        return await self._attempt(method, query, headers, body)
+
+    async def _attempt(
+        self, method: str, query: str, headers: Mapping[str, str], body: bytes | bytearray | None
     ) -> Answer:
         return await asyncio.to_thread(
             self._client.request,

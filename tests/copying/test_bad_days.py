@@ -5,11 +5,13 @@ import shutil
 import uuid
 
 import pytest
+from msgspec.structs import replace
 
 from archive import frames
 from archive.checkpoints import Checkpoint, create_checkpoint
 from archive.folder_store import FolderStore
 from archive.store import StoreError
+from broker.node import Node
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from tests.copying.sites import records, running_site
@@ -215,6 +217,25 @@ async def test_a_partition_without_a_leader_keeps_its_last_copy_and_the_backup_s
         assert "behind in t-1" in (await kraft(None, "restore", folder, "--list")).out
         assert "may lack records: t-1" in (await kraft(site, "restore", folder, "--prefix", "x")).err
         assert [3, 2, 3] == [(await site.read("xt", partition))[1] for partition in range(3)]
+
+
+@pytest.mark.long
+async def test_a_quota_slows_a_backup_down_beyond_the_timeout_and_does_not_end_it(kraft, source, folder, monkeypatch):
+    monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", 10_000)
+    await source.create("t")
+    await source.fill(100)
+    quotas = [{"entity": {"user": None}, "limits": {"consumer_byte_rate": 700}}]
+    await source.http("POST", "/quotas:alter", json={"data": quotas})
+    await kraft(source, "backup", folder, "--timeout", 1)
+
+
+async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeypatch):
+    await source.create("t")
+    older = property(lambda node: replace(node._cluster_image.image, cluster_metadata_version=3))
+    monkeypatch.setattr(Node, "image", older)
+    assert "run `kraft cluster upgrade`" in (await kraft(source, "backup", folder, code=1)).err
+    creation = {"topic_name": "copy", "configs": [{"name": "mirror.source", "value": "x"}]}
+    assert "needs metadata version 4" in (await source.http("POST", "/topics", json=creation, status=400))["message"]
 
 
 async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
