@@ -243,6 +243,16 @@ def test_one_nodes_data_is_restored(shell, is_snapshot):
     shell.expect("monday", topic="single")
 
 
+def test_a_running_cluster_is_backed_up_and_a_deleted_topic_is_restored(shell):
+    shell("kraft up --any-port", "kraft topic create orders -p 3")
+    shell.write("orders", "monday")
+    shell(recipe("Back up a running cluster"))
+    shell.write("orders", "tuesday")
+    shell(recipe("Restore a backup"))
+    shell.expect("monday", topic="old-orders")
+    shell.expect("monday")
+
+
 def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
     shell("kraft up --any-port", "kraft topic create old -p 3", recipe("Back up"), "kraft topic create orders -p 3")
     shell.write("old", "tuesday")
