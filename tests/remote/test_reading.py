@@ -186,3 +186,19 @@ async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path,
                     assert offsets[data.partition_index] == batch.base_offset
                     offsets[data.partition_index] += 1
             assert sum(map(len, cache._by_source.values())) <= 5
+
+
+async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraft, tmp_path):
+    await site.create(**TIERED)
+    for commits in (False, True):
+        await site.write(records(b"first"), producer_id=7)
+        await site.fill(30)
+        await site.write(records(b"last"), producer_id=7)
+        await site.end(7, commits=commits)
+        await site.free()
+        await site.fill(2)
+        ended = await kraft(site, "backup", tmp_path / "backup", "--format", "json")
+    facts = json.loads(ended.out)
+    assert 2 * facts["new_bytes"] == facts["size_bytes"], "the second backup has continued the first"
+    await kraft(site, "restore", tmp_path / "backup", "--prefix", "x")
+    assert await site.read() == await site.read("xt")
