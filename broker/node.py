@@ -45,6 +45,7 @@ from broker.health.readiness import readiness_reasons
 from broker.leadership_handover import LeadershipHandover
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
+from broker.preferred_handover import PreferredHandover
 from broker.quorum_membership import hand_quorum_over, update_peers
 from broker.reconciler import Reconciler
 from broker.recovery import Recovery
@@ -233,6 +234,9 @@ class Node:
         self._run(self._directories.maintain(), "log maintenance")
         self._run(self._directories.space.run(), "freeing of full disks")
         self._run(self._full_disks.run(), "handover from full disks")
+        if self.config.auto_leader_rebalance_enable:
+            preferred = PreferredHandover(self.handover, self._reconciler, self._cluster_image)
+            self._run(preferred.run(), "handover to preferred leaders")
         self._coordinators.run(self._run)
         self._run(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:

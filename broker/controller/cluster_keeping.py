@@ -67,7 +67,6 @@ class ClusterKeeping:
         self._busy_until_ms = 0.0
         self._changing = asyncio.Lock()
         self._refusal: tuple[VoterStep, str] | None = None
-        self._has_moved = False
 
     def on_image_change(self, _: Image, delta: Delta) -> None:
         if delta.changed_brokers or delta.broker_configs_changed or delta.metadata_version_changed:
@@ -114,15 +113,7 @@ class ClusterKeeping:
                     self._log_command(command, image)
             if step is not None and may_change_voters and status.are_voters_logged:
                 await self._take_voter_step(step)
-        self._spread_leaders_after_moves(has_moves=bool(keeping.commands))
         await asyncio.sleep(PAUSE_FACTOR * took_s)
-
-    def _spread_leaders_after_moves(self, *, has_moves: bool) -> None:
-        if has_moves:
-            self._has_moved = True
-        elif self._has_moved and not any(topic.automatic_moves for topic in self._image().topics.values()):
-            self._has_moved = False
-            self._controller.balance_soon()
 
     async def _take_voter_step(self, step: VoterStep) -> None:
         verb = "added" if step.is_voter else "removed"

@@ -276,7 +276,7 @@ class PartitionLeader:
         return Acknowledged(high_watermark_moved=self._advance(), wants_change=wants_change)
 
     def _wait_for(self, follower: FollowerProgress, leader_end_offset: int, now_ms: float) -> None:
-        """Wait briefly for the metadata up to `index`, in which the client may have got a new right."""
+        """Hold the high watermark back briefly for a follower that is close, which could never reach it under load."""
         is_close = follower.is_caught_up(
             leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=JOINER_AWAITED_MS
         )
@@ -341,6 +341,10 @@ class PartitionLeader:
         )
         if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
             return None
+        for joiner in set(wanted).difference(self._state.in_sync_replicas):
+            self._followers[
+                joiner
+            ].last_caught_up_ms = now_ms  # else one that never was at the log's end leaves at once
         change = ChangeInSyncReplicas(
             leader_epoch=self.leader_epoch,
             partition_epoch=self.partition_epoch,

@@ -261,10 +261,6 @@ class Controller:
         """How full each broker has last reported its fullest disk to be."""
         return {b: one.report.disk_percent or 0 for b, one in self._sessions.items() if one.report is not None}
 
-    def balance_soon(self) -> None:
-        """Elect preferred leaders at the next tick, not only after the interval."""
-        self._balanced_ms = -self._settings.leader_imbalance_check_interval_ms
-
     def usable_brokers(self, image: Image, now_ms: int) -> tuple[int, ...]:
         """The brokers that may get new partitions: in service, with a live session."""
         return tuple(sorted(b.broker_id for b in image.brokers.values() if b.in_service and self._is_alive(b, now_ms)))

@@ -360,3 +360,14 @@ def test_a_disconnected_member_that_returns_soon_stays() -> None:
     partition.fetch(2, 10)
     partition.now_ms = FOLLOWER_GONE_MS
     assert partition.wanted() is None
+
+
+def test_a_joiner_that_never_was_at_the_end_of_a_busy_log_gets_the_whole_lag_time() -> None:
+    led = LedPartition(1, log_end_offset=10)
+    led.append(5)
+    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.wanted() is not None
+    led.commit(1, 2)
+    assert led.wanted() is None
+    led.now_ms += LAG_TIME_MAX_MS + 1
+    assert ((1, 11),) == led.wanted().in_sync_replicas

@@ -1,0 +1,70 @@
+"""Hands a partition to its preferred leader when the cluster has moved its replicas by itself.
+
+The leader does it, not the controller, so that it first answers the writes in progress: growth fails no write. If the
+leader restarts or the handover is refused, the controller's periodic election follows.
+"""
+
+import asyncio
+from typing import Final
+from uuid import UUID
+
+from broker.cluster_image import ClusterImage
+from broker.event_log import logger
+from broker.leadership_handover import LeadershipHandover
+from broker.reconciler import Reconciler
+from broker.replication.replica import Replica
+from metadata.delta import Delta
+from metadata.image import Image
+
+GATHER_S: Final = 0.2
+"""Moves end in bursts, and one election serves many partitions."""
+
+
+class PreferredHandover:
+    """The handover of one broker."""
+
+    def __init__(self, handover: LeadershipHandover, reconciler: Reconciler, cluster_image: ClusterImage) -> None:
+        self._handover = handover
+        self._reconciler = reconciler
+        self._cluster_image = cluster_image
+        self._moving: set[tuple[UUID, int]] = set()
+        self._moved: set[tuple[UUID, int]] = set()
+        self._is_due = asyncio.Event()
+        cluster_image.observe(self._on_image_change)
+
+    def _on_image_change(self, image: Image, delta: Delta) -> None:
+        for topic_id, indexes in delta.changed_partitions.items():
+            self._moving.update(
+                (topic_id, index) for index in indexes & {*(image.topics[topic_id].automatic_moves or ())}
+            )
+        if ended := {key for key in self._moving if not _is_moving(image, *key)}:
+            self._moving -= ended
+            self._moved |= ended
+            self._is_due.set()
+
+    async def run(self) -> None:
+        """Hand partitions over until cancelled."""
+        while True:
+            await self._is_due.wait()
+            await asyncio.sleep(GATHER_S)
+            self._is_due.clear()
+            if successors := self._successors():
+                moved = await self._handover.transfer(successors)
+                logger().info("leaderships handed to their preferred brokers", partitions=moved)
+
+    def _successors(self) -> dict[int | None, list[Replica]]:
+        image, moved, self._moved = self._cluster_image.image, self._moved, set()
+        successors: dict[int | None, list[Replica]] = {}
+        for key in sorted(moved):
+            replica, state = self._reconciler.replicas.get(key), image.partition(*key)
+            if replica is None or state is None or not replica.is_leader:
+                continue
+            preferred = state.replicas[0]
+            if preferred != state.leader and preferred in state.in_sync_replicas:
+                successors.setdefault(preferred, []).append(replica)
+        return successors
+
+
+def _is_moving(image: Image, topic_id: UUID, partition: int) -> bool:
+    state = image.partition(topic_id, partition)
+    return state is not None and state.is_reassigning
