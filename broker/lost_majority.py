@@ -73,11 +73,6 @@ class LostMajority:
             running = [one.node_id for one in survivors]
             silent = sorted({*image.brokers, *own.voters.members}.difference(running))
             _check_lost(question, survivors, silent)
-            if not own.may_vote:
-                raise _not_possible(
-                    f"node {own.node_id} has the newest metadata, but may not vote: write "
-                    "process.roles=broker,controller into its file, and restart it"
-                )
             nodes = await asyncio.gather(*(self._list_logs(one, not question.dry_run) for one in running))
             plan = plan_recovery(image, nodes)
             generation = own.voters.lineage.generation + 1

@@ -9,7 +9,7 @@ import click
 
 from cli.client.cluster_partitions import parse_broker_ids
 from cli.client.http_client import HttpClient
-from cli.client.voters import PATIENCE_S, POLL_S, QUORUM, keep_voters, voter_ids, wait_for_voters
+from cli.client.voters import PATIENCE_S, POLL_S, QUORUM, keep_voters, voter_ids, wait_for_voters, warn_if_even
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -78,8 +78,7 @@ def _change_voter(method: str, node_id: int) -> None:
     was_kept = client.get(QUORUM).get("wanted_voters")
     ids = client.request(method, f"{QUORUM}/voters/{node_id}", repeatable=True).document()["voter_ids"]
     print_document(invocation, {"voter_ids": ids, "wanted_voters": 0}, [_voters_text(ids)])
-    if len(ids) % 2 == 0:
-        invocation.notice(f"{len(ids)} voters outlast no more failures than {len(ids) - 1}: add or remove another one.")
+    warn_if_even(ids)
     if was_kept:
         invocation.notice(f"The cluster no longer keeps its voters by itself; to let it: kraft quorum keep {was_kept}")
 

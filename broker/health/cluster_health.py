@@ -111,7 +111,10 @@ def health_of(
             *(notice for one in stores for notice in one.notices),
         ],
         sum(one.waiting_bytes for one in stores) if stores else None,
-        [*(troubles.keeping or ()), *growth_advice(image, voters=view.voters, wanted_voters=wanted_voters)],
+        [
+            *(troubles.keeping or ()),
+            *growth_advice(image, voters=view.voters, wanted_voters=wanted_voters, generation=view.generation),
+        ],
     )
 
 

@@ -98,6 +98,7 @@ class Condition:
             node_id=self._broker_id,
             voters=status.voter_ids,
             refused_links=status.refused_links,
+            generation=status.generation,
             unreached=self._peers(linked=False),
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,

@@ -38,6 +38,8 @@ class NodeView:
     standstill: str | None = None
     """Why the node serves nothing until an operator acts."""
     refused_links: Collection[str] = ()
+    generation: int = 0
+    """How often the quorum was recovered."""
 
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
@@ -91,8 +93,8 @@ def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
 def refused_link_notices(view: NodeView) -> list[str]:
     """One notice for each node that claims to be of this cluster, and is of another quorum or a second process."""
     return [
-        f"node {view.node_id} has no link to another node: {reason}. If that one is a restored copy, keep it away from "
-        "this cluster; else move the older node's metadata directory away, and start it with --format"
+        f"node {view.node_id} has no link to another node: {reason}. Stop the one that is a restored copy, or has "
+        "begun a cluster of its own; to let it join, move its metadata directory away and start it with --format"
         for reason in view.refused_links
     ]
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import current
 
 QUORUM: Final = f"{CLUSTER}/quorum"
 KEEPING: Final = f"{CLUSTER}/keeping"
@@ -64,7 +65,14 @@ def release_votes(client: HttpClient, node_ids: Collection[int]) -> list[int]:
         mark_drained(client, leaving)
     for node_id in () if quorum["wanted_voters"] else leaving:
         client.request("DELETE", f"{QUORUM}/voters/{node_id}", repeatable=True)
-    return _wait(client, lambda now: set(leaving).isdisjoint(voter_ids(now)), PATIENCE_S)
+    ids = _wait(client, lambda now: set(leaving).isdisjoint(voter_ids(now)), PATIENCE_S)
+    warn_if_even(ids)
+    return ids
+
+
+def warn_if_even(ids: Collection[int]) -> None:
+    if len(ids) % 2 == 0:
+        current().notice(f"{len(ids)} voters outlast no more failures than {len(ids) - 1}: kraft quorum add or remove")
 
 
 def _wait(client: HttpClient, is_reached: Callable[[Mapping[str, Any]], bool], timeout_s: float) -> list[int]:

@@ -93,9 +93,13 @@ install -m 640 -o root -g {USER} ca.pem certificate.key certificate.pem {CONFIGU
 if [ ! -e {CONFIGURATION}/server.properties ]; then
     install -d -m 750 -o {USER} -g {USER} {{data}}
     install -m 640 -o root -g {USER} server.properties {CONFIGURATION}
-elif ! cmp -s server.properties {CONFIGURATION}/server.properties; then
-    echo "install: keeps {CONFIGURATION}/server.properties, which differs from the new one"
 fi
+# A node that is named as the only voter would begin a new cluster on an empty disk.
+if voters=$(grep '^controller.quorum.voters=.*,' server.properties); then
+    sed -i "s/^controller.quorum.voters=[^,]*$/$voters/" {CONFIGURATION}/server.properties
+fi
+cmp -s server.properties {CONFIGURATION}/server.properties ||
+    echo "install: keeps {CONFIGURATION}/server.properties, which differs from the new one"
 install -m 644 {UNIT} /etc/systemd/system/{UNIT}
 systemctl daemon-reload
 systemctl enable {UNIT}

@@ -36,9 +36,13 @@ def remove_nodes(
     client = HttpClient(servers, timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
     try:
         ids = [node.node_id for node in nodes]
-        voting = sorted(set(ids).intersection(voter_ids(client.get(QUORUM))))
+        quorum = client.get(QUORUM)
+        voting = sorted(set(ids).intersection(voter_ids(quorum)))
         if not (can_change := can_change_voters(client)) and voting:
             reason = f"{nodes_text(voting)} in the metadata quorum, whose voters can change after kraft cluster upgrade"
+            raise Failure(reason, ExitCode.CONFLICT)
+        if voting == sorted(voter_ids(quorum)) and not quorum["wanted_voters"]:
+            reason = "no voter would be left: let the cluster choose another one first, with kraft quorum keep 1"
             raise Failure(reason, ExitCode.CONFLICT)
         registered = {broker["broker_id"] for broker in list_brokers(client)} & {*ids}
         if registered:

@@ -79,7 +79,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._tried: set[int] = set()
         self._unreached: set[int] = set()
         """Nodes that were not at their known address when last dialed."""
-        self._conflicts: dict[str, float] = {}
+        self._conflicts: dict[tuple[int, str], float] = {}
+        """When a link was last refused, by node and reason."""
         self._connections: dict[int, PeerConnection] = {}
         self._open: set[PeerConnection] = set()
         self._outbox: dict[PeerConnection, list[bytearray]] = {}
@@ -191,8 +192,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     def conflicts(self) -> tuple[str, ...]:
         """Why links to nodes of this cluster were refused lately."""
         since_s = asyncio.get_running_loop().time() - REFUSAL_SHOWN_S
-        self._conflicts = {reason: at_s for reason, at_s in self._conflicts.items() if at_s > since_s}
-        return tuple(sorted(self._conflicts))
+        self._conflicts = {key: at_s for key, at_s in self._conflicts.items() if at_s > since_s}
+        return tuple(reason for _, reason in sorted(self._conflicts))
 
     def set_quorum(self, lineage: Lineage | None, *, latest: VoterSet, applied: VoterSet, has_leader: bool) -> None:
         """Take over what the core knows: dial its voters, and send it to the connected nodes if it has changed."""
@@ -320,14 +321,14 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         if not self._has_certificate_of(connection, hello.node_id):
             return Refusal(f"the certificate does not carry the name node-{hello.node_id}")
         if (reason := lineage_conflict(hello, own=own)) is not None:
-            self._note_conflict(reason)
+            self._note_conflict(hello.node_id, reason)
             return Refusal(reason, own.node_id, own.lineage)
         if not connection.is_dialer and self._is_second_process(hello):
             assert hello.introduction is not None
             host, port = hello.introduction.address
             reason = f"a second process, at {host}:{port}, claims to be node {hello.node_id}"
             if hello.node_id in self._connections:
-                self._note_conflict(reason)
+                self._note_conflict(hello.node_id, reason)
             return Refusal(reason)
         return None
 
@@ -343,9 +344,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         known = self._addresses.known(hello.node_id)
         return bool(known) and hello.introduction.address not in known and hello.node_id not in self._unreached
 
-    def _note_conflict(self, reason: str) -> None:
-        if len(self._conflicts) < MAX_UNIDENTIFIED or reason in self._conflicts:
-            self._conflicts[reason] = asyncio.get_running_loop().time()
+    def _note_conflict(self, node_id: int, reason: str) -> None:
+        if len(self._conflicts) < MAX_UNIDENTIFIED or (node_id, reason) in self._conflicts:
+            self._conflicts[node_id, reason] = asyncio.get_running_loop().time()
 
     def _close_if_of_another_quorum(self, connection: PeerConnection) -> None:
         assert connection.hello is not None
@@ -374,6 +375,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._connections[node_id] = connection
         self._connected_ids = frozenset(self._connections)
         self._refusals.pop(node_id, None)
+        self._conflicts = {key: at_s for key, at_s in self._conflicts.items() if key[0] != node_id}
         self.directory_ids[node_id] = UUID(bytes=connection.hello.directory_id)
         _log.info("peer connected", peer_id=node_id, address=connection.address, replaced=replaced is not None)
         self._tried.add(node_id)
@@ -410,7 +412,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._note_refusal(node_id, refusal.reason)
         if node_id is None or node_id != refusal.node_id or refusal.lineage is None or own is None:
             return
-        self._note_conflict(refusal.reason)
+        self._note_conflict(node_id, refusal.reason)
         if refusal.lineage.generation > own.generation and self._has_certificate_of(connection, node_id):
             self.on_later_generation(node_id, refusal.lineage.generation)
 

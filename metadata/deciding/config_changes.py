@@ -12,7 +12,7 @@ from msgspec import structs
 from metadata import broker_settings, group_configs, topic_configs
 from metadata.answers import AdminAnswer, Done
 from metadata.bounds import MAX_CONFIGS, MAX_GROUP_ID_CHARACTERS
-from metadata.broker_settings import CLUSTER_WIDE
+from metadata.broker_settings import CLUSTER_WIDE, DISK_PERCENT_MAX, LOST_AFTER, REPLICA_MOVES, WANTED_VOTERS
 from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicConfigs
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
@@ -23,6 +23,8 @@ from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, Al
 from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, TAKES_DEAD_LETTERS, ConfigType
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
+
+KEEPING: Final = (WANTED_VOTERS, REPLICA_MOVES, LOST_AFTER, DISK_PERCENT_MAX)
 
 Validate = Callable[[str, str], str]
 NOTHING: Final[Mapping[str, str]] = {}
@@ -89,7 +91,10 @@ def alter_broker_configs(
     for name in changes.to_set:
         check_setting(context.image, name, broker_settings.DYNAMIC_SETTINGS[name].metadata_version)
     if request.replaces:
-        changes = _delete_unnamed(changes, configs)
+        # A tool that does not know these must not change the voters.
+        changes = _delete_unnamed(
+            changes, (name for name in configs if name not in KEEPING or name in changes.to_delete)
+        )
     after = changes.after(configs)
     if request.validate_only or after == configs:
         return Done(index=context.image.applied_index)

@@ -97,7 +97,7 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
         case UnregisterBrokerRequest():
             return _unregister(request, context.image)
         case DrainBrokerRequest():
-            return MarkBroker(broker_id=request.broker_id, mark="drained")
+            return _drain(request.broker_id, context.image)
         case SetMetadataVersionRequest():
             return decide_version(request, context.image, secret=context.new_id.bytes)
         case SetTransactionVersionRequest():
@@ -179,6 +179,13 @@ def _as_growing(command: CreateTopic, context: DecisionContext) -> CreateTopic:
     return structs.replace(command, configs={**minimum, **command.configs})
 
 
+def _drain(broker_id: int, image: Image) -> MarkBroker | Done:
+    """A broker that a recovery has marked as lost keeps that mark."""
+    if broker_id in image.brokers and image.brokers[broker_id].mark == "lost":
+        return Done(index=image.applied_index)
+    return MarkBroker(broker_id=broker_id, mark="drained")
+
+
 def _place_replicas(request: CreateTopicRequest, context: DecisionContext) -> tuple[PartitionAssignment, ...]:
     count = _or_default(request.partitions_count, context.policy.default_partitions_count)
     factor = _requested_factor(request, context)
@@ -194,11 +201,13 @@ def _spread_replicas(
 ) -> tuple[PartitionAssignment, ...]:
     """Spread replicas over the usable brokers, and over the others only if those are too few (as KRaft).
 
-    So a topic can be created while a broker is down. Brokers with a full disk are left out if the others are enough.
+    So a topic can be created while a broker is down. Drained brokers, and those with a full disk, are left out if the
+    others are enough.
     """
     with_space = context.brokers_with_space
+    staying = [one for one in with_space if context.image.brokers[one].mark != "drained"]
     placed = spread(
-        with_space if len(with_space) >= factor else context.usable_brokers,
+        next((some for some in (staying, with_space) if len(some) >= factor), context.usable_brokers),
         partitions=partitions,
         replication_factor=factor,
         start=start,

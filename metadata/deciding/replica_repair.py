@@ -1,7 +1,7 @@
 """Decides which replicas the cluster copies by itself: of lost brokers, of growing topics, and to new brokers. Pure.
 
-Its commands are ordinary reassignments, marked as automatic. A partition moves only while it has a leader and no other
-move, and only while most brokers are in service: many fenced brokers point to the network, not to lost machines.
+Its commands are reassignments, marked as automatic. A partition moves only while it has a leader and no move of
+an operator, and only while most brokers are in service: many fenced ones point to the network, not to lost machines.
 
 Invariants (V13): no move lowers a replication factor, and none goes to a drained broker or a disk that is nearly full;
 a broker gets at most `COPIES_MAX` copies at a time.
@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
+from uuid import UUID
 
 from msgspec import structs
 
@@ -45,6 +46,10 @@ class ReplicaPlan(NamedTuple):
     notes: list[str]
 
 
+Copy = tuple[UUID, int, int]
+"""A topic's id, a partition, and the broker that gets it."""
+
+
 class _Place(NamedTuple):
     topic: Topic
     number: int
@@ -60,15 +65,18 @@ class _Place(NamedTuple):
 
 
 def plan_replicas(
-    context: DecisionContext, *, mode: str, lost: Collection[int], crowded: Collection[int]
+    context: DecisionContext, *, mode: str, lost: Collection[int], crowded: Collection[int], misfits: Collection[Copy]
 ) -> ReplicaPlan:
-    """What to do now. `mode`: `auto.replica.moves`. `crowded`: brokers whose disks are too full for more replicas."""
+    """What to do now. `mode`: `auto.replica.moves`. `crowded`: brokers whose disks are too full for more replicas.
+
+    `misfits`: copies that have nearly filled a disk; they are cancelled, and not tried again.
+    """
     image = context.image
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
     may_grow = context.growing_factor > 1
     if not (lost or has_new or any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())):
         return ReplicaPlan([], [])
-    return _Planner(context, mode, lost, crowded).plan()
+    return _Planner(context, mode, lost, crowded, misfits).plan()
 
 
 @dataclass(slots=True)
@@ -77,6 +85,7 @@ class _Planner:
     mode: str
     lost: Collection[int]
     crowded: Collection[int]
+    misfits: Collection[Copy]
     places: list[_Place] = field(default_factory=list)
     load: Counter[int] = field(default_factory=Counter)
     copies: Counter[int] = field(default_factory=Counter)
@@ -91,7 +100,7 @@ class _Planner:
         moving = [place for place in self.places if _cause_of(place) is not None]
         self._note_moves(moving)
         idle = [place for place in self.places if not place.state.is_reassigning]
-        short = [place for place in idle if self._has_lost(place)]
+        short = [place for place in (*idle, *moving) if self._has_lost(place)]
         small = [one for one in idle if one.topic.grows and len(one.target) < self.context.growing_factor]
         commands = self._command("cancel", [(place, None) for place in moving if self._is_void(place)])
         if (reason := self._reason_to_wait()) is not None:
@@ -116,12 +125,17 @@ class _Planner:
         return None if 2 * fenced < len(counted) else f"{fenced} of {len(counted)} brokers are down; start or add some"
 
     def _is_void(self, place: _Place) -> bool:
-        """Whether the lost broker has returned, or the new replica's broker is lost or drained."""
+        """Whether the lost broker has returned, or the new replica's broker is lost, drained or too small."""
         brokers, state = self.context.image.brokers, place.state
         if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
             return True
+        if not all(self._fits(place, one) for one in state.adding_replicas):
+            return True
         is_back = all(brokers[one].in_service and brokers[one].mark != "drained" for one in state.removing_replicas)
         return _cause_of(place) == "repair" and is_back
+
+    def _fits(self, place: _Place, broker_id: int) -> bool:
+        return (place.topic.topic_id, place.number, broker_id) not in self.misfits
 
     @property
     def _receivers(self) -> list[int]:
@@ -133,7 +147,7 @@ class _Planner:
         for place in self._placeable(short, "a replica on a lost broker"):
             gone = [replica for replica in place.target if replica in self.lost]
             kept = [replica for replica in place.target if replica not in gone]
-            if added := self._add(kept, len(gone)):
+            if added := self._add(place, kept, len(gone)):
                 yield place, (*kept, *added, *gone[len(added) :])
 
     def _growths(self, small: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
@@ -144,7 +158,7 @@ class _Planner:
         leads = Counter(place.target[0] for place in grown)
         in_topic = Counter((place.topic.topic_id, place.target[0]) for place in grown)
         for place in self._placeable(small, "too few replicas for the cluster's size"):
-            if added := self._add(place.target, factor - len(place.target)):
+            if added := self._add(place, place.target, factor - len(place.target)):
                 topic_id, replicas = place.topic.topic_id, (*place.target, *added)
                 *_, leader = min((in_topic[topic_id, one], leads[one], at, one) for at, one in enumerate(replicas))
                 in_topic[topic_id, leader] += 1
@@ -157,18 +171,21 @@ class _Planner:
         leaderless, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
         for place in places:
             is_led = image.leader_of(place.topic, place.number) is not None
-            (leaderless if not is_led else placeable if receivers.difference(place.target) else homeless).append(place)
+            has_home = any(self._fits(place, one) for one in receivers.difference(place.target))
+            (leaderless if not is_led else placeable if has_home else homeless).append(place)
         self._note_waiting(leaderless, trouble, "no leader to copy from")
         crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
         advice = f"the disks of brokers {crowded} are above {DISK_PERCENT_MAX}" if crowded else "add a node"
+        if self.misfits and not crowded:
+            advice = "a copy has nearly filled a disk, and was cancelled: add a node with a larger one"
         self._note_waiting(homeless, trouble, f"no other broker can take one; {advice}")
         self._note_waiting(placeable, trouble, f"a broker copies {COPIES_MAX} at a time")
         return placeable[:CONSIDERED_MAX]
 
-    def _add(self, replicas: Sequence[int], count: int) -> list[int]:
+    def _add(self, place: _Place, replicas: Sequence[int], count: int) -> list[int]:
         """Up to `count` more brokers for a partition; none while one of the best is busy with other copies."""
         added: list[int] = []
-        locations, receivers = self.context.locations, self._receivers
+        locations, receivers = self.context.locations, [one for one in self._receivers if self._fits(place, one)]
         while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
             added.append(least_loaded(receivers, [*replicas, *added], self.load, self.load, locations))
         if any(self.copies[one] >= COPIES_MAX for one in added):
@@ -219,7 +236,7 @@ class _Planner:
         for donor, count in self.load.most_common():
             if count - self.load[new] < 2:
                 break
-            places = [one for one in left if donor in one.target and new not in one.target]
+            places = [one for one in left if donor in one.target and new not in one.target and self._fits(one, new)]
             fits = {one: not spreads_less(one, donor, new, locations) for one in {place.target for place in places}}
             if places := [place for place in places if fits[place.target]]:
                 return donor, places

@@ -3,8 +3,8 @@
 The goal is the largest odd number, up to the wanted one, that the nodes allow. The choice is for the most racks, then
 the most machines, then for the present voters. A voter that is down keeps its place until it counts as lost.
 
-Invariants (V13): only a running node that has caught up becomes a voter; deaths never take the voters below three;
-every change brings the voters closer to one choice, so the changes end.
+Invariants (V13): only a running node that has caught up becomes a voter; deaths take no living voter away from three
+or fewer; every change brings the voters closer to one choice, so the changes end.
 """
 
 from collections.abc import Collection, Sequence
@@ -61,7 +61,8 @@ def choose_voters(nodes: Sequence[Candidate], wanted: int, *, leader_id: int) ->
     if not able:
         return {node.node_id for node in voters}
     goal = _odd(min(wanted, able))
-    if min(wanted, able + len(lost)) >= KEPT_DESPITE_DEATHS:
+    dead = [node for node in nodes if not node.is_voter and node.fitness in (Fitness.ABSENT, Fitness.LOST)]
+    if min(wanted, able + len(lost) + (len(dead) if len(staying) > 1 else 0)) >= KEPT_DESPITE_DEATHS:
         goal = max(goal, KEPT_DESPITE_DEATHS)
     chosen: list[Candidate] = []
     for group in (staying + settled, fresh, lost):

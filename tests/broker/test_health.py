@@ -1,6 +1,7 @@
 """Health reasons name what is wrong, the partitions or brokers concerned, and what to do."""
 
 import pytest
+from msgspec import structs
 
 from broker.health.cluster_health import Health, health_of
 from broker.health.trouble_reasons import NodeView
@@ -141,6 +142,15 @@ def test_a_quorum_without_a_leader_and_an_offline_disk_are_named():
         "/data is offline",
     ] == found.reasons
     assert not found.healthy
+
+
+def test_a_cluster_that_has_grown_or_was_recovered_names_what_is_still_on_one_node():
+    world = World(brokers=3)
+    world.create("pay", (1,))
+    assert "`kraft quorum keep 3`" in health(world, view=view(voters=(1,))).keeping[0]
+    assert "`kraft partition move pay -r 3 --to 1,2,3`" in health(world, wanted_voters=3).keeping[0]
+    world.image = structs.replace(world.image, first_voters_count=3)
+    assert [0, 1] == [len(health(world, wanted_voters=3, view=view(generation=n)).keeping) for n in (0, 1)]
 
 
 def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():

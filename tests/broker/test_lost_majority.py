@@ -59,6 +59,7 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
             await start_again(three, node_id)
         await three.all_in_sync(pay)
         await until(lambda: three.nodes[2].quorum.status().voter_ids == [1, 2, 3])
+        await until(lambda: not three.nodes[1].quorum.status().refused_links, timeout_s=5)
         assert [b"on all", b"after"] == await values(await three.leading(pay))
         kept = set(set_aside(three.cluster.directories[2] / "data"))
         assert has_bug != (kept == {b"without the first", b"late"})

@@ -125,6 +125,7 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
             settings=LOGIN,
         ),
         "kraft topic describe orders",
+        "ssh root@kafka1 grep -q voters=.*kafka3 /etc/kraft/server.properties",
         lose(1),
         commands("Another host takes over"),
         "for number in 2 3 4; do ln -s kafka$number $HOSTS/log$number; done",

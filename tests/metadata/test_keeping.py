@@ -65,6 +65,7 @@ def nodes_of(voters: list[Fitness], observers: list[Fitness], racks: str = "") -
         ([SETTLED, SETTLED, ABSENT], [SETTLED], "", 3, [1, 2, 3]),
         ([SETTLED, SETTLED, LOST], [], "", 3, [1, 2, 3]),
         ([SETTLED, SETTLED, LOST], [FRESH], "", 3, [1, 2, 4]),
+        ([SETTLED, SETTLED], [LOST, ABSENT], "", 3, [1, 2]),
         ([SETTLED] * 4 + [LOST], [], "", 5, [1, 2, 3]),
         ([DRAINED], [FRESH], "", 1, [2]),
         ([DRAINED], [], "", 1, [1]),
@@ -85,7 +86,7 @@ FITNESSES = st.lists(st.sampled_from(Fitness), max_size=4)
 @given(FITNESSES, FITNESSES, st.text("abc", min_size=9, max_size=9), st.sampled_from([1, 3, 5]))
 def test_v13_keeping_voters_ends_with_an_odd_number(others, observers, racks, wanted):
     voters = keep_voters(nodes_of([SETTLED, *others], observers, racks), wanted)
-    assert len(voters) in (1, 3, 5)
+    assert len(voters) in (1, 3, 5) or (len(voters) == 2 and {ABSENT, LOST} & {*others, *observers})
     assert len(voters) <= wanted
 
 
@@ -239,6 +240,48 @@ def test_a_repair_waits_and_says_why(hindrance, note):
     assert not world.keep()
     assert "t-0 waits with a replica on a lost broker" in world.notes
     assert note in world.notes
+
+
+def test_a_repair_is_planned_again_after_a_second_loss():
+    world = Kept(7)
+    world.create("t", (1, 2, 3))
+    world.lose(3)
+    assert world.keep()
+    world.lose(2)
+    world.finish()
+    assert [{1, 4, 5}] == world.replicas("t")
+
+
+def test_v13_a_copy_that_nearly_fills_a_disk_is_cancelled_and_not_tried_again():
+    world = Kept(4)
+    world.create("t", (1, 2, 3))
+    world.lose(3)
+    assert world.keep()
+    world.disk_percents[4] = 90
+    assert not world.keep()
+    world.disk_percents[4] = 91
+    assert world.keep()
+    world.disk_percents[4] = 50
+    assert (False, [{1, 2, 3}]) == (world.keep(), world.replicas("t"))
+    assert "nearly filled a disk" in world.notes
+    world.start(5)
+    world.finish()
+    assert [{1, 2, 5}] == world.replicas("t")
+
+
+def test_a_drained_broker_gets_new_replicas_only_if_the_others_are_too_few():
+    world = Kept(3)
+    world.ask(DrainBrokerRequest(broker_id=3))
+    world.ask(CreateTopicRequest(name="two", replication_factor=2))
+    world.ask(CreateTopicRequest(name="three", replication_factor=3))
+    assert ([{1, 2}] * 6, [{1, 2, 3}] * 6) == (world.replicas("two"), world.replicas("three"))
+
+
+def test_a_tool_that_replaces_all_settings_leaves_what_the_cluster_keeps():
+    world = Kept(1, controller_quorum_wanted_voters="3", auto_replica_moves="off")
+    retention = ConfigChange(name="log.retention.ms", value="1000")
+    world.ask(AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=(retention,), replaces=True))
+    assert (3, "off", LOST_AFTER_MS) == world.controller.keeping_settings(world.image)[:3]
 
 
 def test_a_partition_without_a_leader_waits_for_its_broker():
