@@ -171,8 +171,10 @@ class ShareDirectory:
         states: Mapping[SharedPartition, ShareState],
         requester: Identity | None,
         presets: Presets | None,
+        *,
+        only_forward: bool = False,
     ) -> None:
-        """See `ShareCoordinator.reset`."""
+        """See `ShareCoordinator.reset`. `only_forward`: leave out the states that the group has reached (M4)."""
         topics = self._context.image().topics
         named = {
             TopicPartition(topics[key].name, one): CommittedOffset(state.start_offset)
@@ -180,10 +182,18 @@ class ShareDirectory:
             if key in topics
         }
         commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, named)
+
+        def reset(core: ShareCoordinator, call: Call, now: Now) -> None:
+            group = core.groups.get(group_id) if only_forward else None
+            starts = {} if group is None else {one: state.start_offset for one, state in group.partitions()}
+            ahead = {
+                one: state for one, state in states.items() if one not in starts or starts[one] < state.start_offset
+            }
+            core.reset(call, group_id, ahead, presets, self._position(group_id), now)
+
+        series = "only forward" if only_forward else None  # a mirror sends one every second
         await self._change(
-            group_id,
-            lambda core, call, now: core.reset(call, group_id, states, presets, self._position(group_id), now),
-            lambda code: self._groups.audit.commit(code, commit, requester, series=None),
+            group_id, reset, lambda code: self._groups.audit.commit(code, commit, requester, series=series)
         )
         with suppress(RefusedError):  # the next coordinator does it
             await self.inspect(group_id)

@@ -20,7 +20,13 @@ from api.http.groups.group_resources import group_path
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import ApiError, bad_request, topic_not_found
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
-from api.http.protocol.group_errors import OTHER_PROTOCOL, coordinator_error, group_not_empty, share_errors
+from api.http.protocol.group_errors import (
+    OTHER_PROTOCOL,
+    coordinator_error,
+    coordinator_unavailable,
+    group_not_empty,
+    share_errors,
+)
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
@@ -39,7 +45,7 @@ from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from metadata.versions import check_groups
-from wire.errors import ErrorCode
+from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
 OFFSETS_MAX: Final = 10_000
@@ -66,6 +72,8 @@ class OffsetToCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 class GroupOffsetCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: Annotated[list[OffsetToCommit], Meta(min_length=1, max_length=OFFSETS_MAX)]
+    only_forward: bool = False
+    """Whether to leave out the offsets that the group has reached already. The answer lists the others."""
 
 
 class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -154,11 +162,11 @@ async def post_commit(request: web.Request) -> web.StreamResponse:
 
 
 async def _commit(received: GroupRequest) -> web.StreamResponse:
-    wanted = (await parse_json_body(received.request, GroupOffsetCommit, received.body)).offsets
+    wanted = await parse_json_body(received.request, GroupOffsetCommit, received.body)
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     offsets: dict[TopicPartition, CommittedOffset] = {}
     pace = Pace()
-    for one in wanted:
+    for one in wanted.offsets:
         await pace.pause_if_due()
         partition = find_topic_partition(received.context, one.topic_name, one.partition_id)
         if partition in offsets:
@@ -166,17 +174,45 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
         if len(one.metadata.encode()) > metadata_bytes_max:
             raise bad_request(f"metadata of {one.topic_name}-{one.partition_id} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(one.offset, one.leader_epoch, one.metadata)
-    await commit(received, offsets)
+    if wanted.only_forward:
+        offsets = await _commit_forward(received, offsets)
+    else:
+        await commit(received, offsets)
     return await _offsets_reply(received, {one: committed.offset for one, committed in offsets.items()})
+
+
+async def _commit_forward(
+    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]
+) -> dict[TopicPartition, CommittedOffset]:
+    """Commit and return those that are ahead of the group's; compared and committed in one step (M4)."""
+    await asyncio.sleep(0)
+    try:
+        present = received.context.node.groups.stable_offsets(received.group_id, offsets)
+    except RefusedError as refused:
+        raise coordinator_unavailable(refused.message) from None
+    if len(present) < len(offsets):
+        raise coordinator_unavailable("another commit of these offsets is under way: try again")
+    ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or old.offset < new.offset}
+    if ahead:
+        await _commit_now(received, ahead, series="only forward")
+    return ahead
 
 
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
     """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
     await asyncio.sleep(0)  # the coordinator takes all offsets in one step
+    await _commit_now(received, offsets)
+
+
+async def _commit_now(
+    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], *, series: str | None = None
+) -> None:
+    """The commits of a `series` share their lines in the audit log: a mirror sends one every second."""
     if received.context.node.groups.is_share_group(received.group_id):
         raise ApiError(409, OTHER_PROTOCOL, "a share group has no committed offsets: move it with offsets:reset")
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
-    refused = first_error(await result_of(received.context.node.groups.set_offsets(to_commit, REQUESTER.get())))
+    answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get(), connection=series)
+    refused = first_error(await result_of(answer))
     if refused is not ErrorCode.NONE:
         raise coordinator_error(refused, received.group_id, members_count=_members_count(received))
 

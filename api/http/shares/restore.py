@@ -1,4 +1,4 @@
-"""`Q/offsets:restore`: give a share group the state that a checkpoint has of it."""
+"""`Q/offsets:restore`: give a share group the state that a checkpoint has of it, or a mirror's source."""
 
 from typing import Annotated, Final, Literal
 
@@ -51,6 +51,8 @@ class ShareGroupRestore(Struct, forbid_unknown_fields=True):
     partitions: Annotated[list[RestoredPartition], Meta(max_length=OFFSETS_MAX)]
     has_presets: bool | None = None
     """For a group that has had no worker: whether it counts as begun over HTTP; null leaves that to its first one."""
+    only_forward: bool = False
+    """Whether to leave a partition as it is unless this moves its first unfinished offset forward."""
 
 
 async def post_restore(request: web.Request) -> web.StreamResponse:
@@ -71,7 +73,9 @@ async def _restore(received: GroupRequest) -> web.StreamResponse:
     presets = None if wanted.has_presets is None else presets_for_http(group_id) if wanted.has_presets else {}
     if states := dict(await collect(map(entry, wanted.partitions))):
         with share_errors(group_id, creates=True):
-            await context.node.shares.directory.restore(group_id, states, REQUESTER.get(), presets)
+            await context.node.shares.directory.restore(
+                group_id, states, REQUESTER.get(), presets, only_forward=wanted.only_forward
+            )
     return no_content()
 
 
