@@ -1,4 +1,4 @@
-"""SCRAM (RFC 5802, RFC 7677): credentials from a password, their check, and the server's side of the exchange.
+"""SCRAM (RFC 5802, RFC 7677): credentials from a password, their check, and both sides of the exchange.
 
 Names and passwords are UTF-8, taken unchanged, as Kafka and its clients do: SASLprep would merge different users. There
 is no channel binding. The exchange is a state machine over messages; randomness comes from the caller.
@@ -19,6 +19,7 @@ _DIGITS: Final = (string.digits + string.ascii_lowercase).encode()
 _CLIENT_KEY: Final = b"Client Key"
 _SERVER_KEY: Final = b"Server Key"
 _NO_BINDING: Final = (b"n", b"y")
+_ITERATIONS_ACCEPTED_MAX: Final = 1_000_000
 
 
 class ScramError(Exception):
@@ -133,6 +134,49 @@ class ScramServer:
             raise ScramError("wrong user name or password")
         self.user = first.user
         return b"v=" + base64.b64encode(hmac.digest(self._credential.server_key, auth_message, hash_name))
+
+
+class ScramClient:
+    """The client's side of one exchange; it proves to know the password, and the server proves to know the user."""
+
+    def __init__(self, mechanism: ScramMechanism, user: str, password: str, *, nonce: str) -> None:
+        """`nonce` is random, without commas."""
+        self._mechanism = mechanism
+        self._password = password
+        self._nonce = nonce.encode()
+        self._first = b"n=%b,r=%b" % (user.replace("=", "=3D").replace(",", "=2C").encode(), self._nonce)
+        self._server_signature = b""
+
+    def first(self) -> bytes:
+        """The first message."""
+        return b"n,," + self._first
+
+    def final(self, server_first: bytes) -> bytes:
+        """The second message, for the server's answer to the first. Takes milliseconds."""
+        attributes = server_first.split(b",")
+        if len(attributes) < 3:
+            raise ScramError("invalid SCRAM server-first message")
+        nonce, salt = _value(attributes[0], b"r"), _decoded(_value(attributes[1], b"s"))
+        iterations = _value(attributes[2], b"i")
+        if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
+            raise ScramError("the SCRAM nonce is not the one of this exchange")
+        if not iterations.isdigit() or not MIN_ITERATIONS <= int(iterations[:10]) <= _ITERATIONS_ACCEPTED_MAX:
+            raise ScramError("the server demands an unusual number of SCRAM iterations")
+        salted_password = _salted(self._password, self._mechanism, salt, int(iterations))
+        hash_name = self._mechanism.hash_name
+        without_proof = b"c=biws,r=" + nonce
+        auth_message = b",".join((self._first, server_first, without_proof))
+        client_key = hmac.digest(salted_password, _CLIENT_KEY, hash_name)
+        proof = _xor(client_key, hmac.digest(_stored_key(self._mechanism, salted_password), auth_message, hash_name))
+        server_key = hmac.digest(salted_password, _SERVER_KEY, hash_name)
+        self._server_signature = hmac.digest(server_key, auth_message, hash_name)
+        return b"%b,p=%b" % (without_proof, base64.b64encode(proof))
+
+    def check(self, server_final: bytes) -> None:
+        """Raises ScramError unless the server knows the user's credential."""
+        assert self._server_signature, "`final` comes first"
+        if not hmac.compare_digest(server_final, b"v=" + base64.b64encode(self._server_signature)):
+            raise ScramError("the server did not prove that it knows this user")
 
 
 def _parse_client_first(message: bytes) -> _ClientFirst:

@@ -25,14 +25,13 @@ from metadata.access.acl_rules import AclRules
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.credentials import ScramMechanism
-from metadata.access.scram import credentials_of
+from metadata.access.scram import ScramClient, credentials_of
 from scripts.bench.kafka import create
 from scripts.bench.kafka_producer import KafkaConnection, Leaders, check, produce_request
 from scripts.bench.nodes import Cluster, Node, cluster
 from scripts.bench.raw_http import encode_request, expect
 from scripts.bench.replication import batch_of, kafka_port
 from scripts.bench.report import bound, parser, show
-from scripts.bench.scram_client import ScramClient
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic

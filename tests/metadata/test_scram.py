@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import (
     SALT_CHARACTERS,
+    ScramClient,
     ScramError,
     ScramServer,
     credential_of,
@@ -18,7 +19,6 @@ from metadata.access.scram import (
     derived_salt,
     is_password,
 )
-from scripts.bench.scram_client import ScramClient
 
 SHA_256, SHA_512 = ScramMechanism.SHA_256, ScramMechanism.SHA_512
 CREDENTIALS = credentials_of("secret", salt=b"0123456789abcdef")

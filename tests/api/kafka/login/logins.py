@@ -4,9 +4,8 @@ from typing import Any
 
 from broker.node import Node
 from metadata.access.credentials import ScramMechanism
-from metadata.access.scram import credentials_of
+from metadata.access.scram import ScramClient, credentials_of
 from metadata.requests import AlterUserRequest
-from scripts.bench.scram_client import ScramClient
 from tests.api.kafka.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
