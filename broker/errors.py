@@ -49,8 +49,8 @@ class MirrorStateError(RefusedError):
 
 def read_only_error(topic_name: str) -> MirrorStateError:
     return MirrorStateError(
-        f"topic {topic_name!r} is read-only while it is restored: nothing was written; wait for `kraft restore`, or "
-        f"run it again. To keep the topic as it is: kraft topic config {topic_name} --delete mirror.source"
+        f"topic {topic_name!r} is a read-only copy (mirror.source), and nothing was written. A mirror takes writes "
+        "after `kraft mirror promote`, a restored topic when `kraft restore` has run to its end"
     )
 
 

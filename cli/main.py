@@ -31,6 +31,7 @@ COMMANDS = {
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
     "backup": ("cli.backup:backup", "Copy a running cluster to a folder or to S3."),
     "restore": ("cli.restore:restore", "Restore a backup, or some of its topics."),
+    "mirror": ("cli.mirroring.commands:mirror", "Move in from a running Kafka, with every offset kept."),
     "partition": ("cli.partition:partition", "List and move partitions, and transfer their leaders."),
     "broker": ("cli.broker:broker", "List, drain and remove brokers."),
     "quorum": ("cli.quorum:quorum", "Show the metadata quorum."),

@@ -11,9 +11,11 @@ from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.completion import complete_topics
+from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, size, terminal_columns
 from cli.terminal.setting_units import parse_setting
 
@@ -191,8 +193,17 @@ def _describe(client: HttpClient, name: str) -> dict[str, Any]:
     configs = client.get_list(f"{_path(name)}/configs")
     found["configs"] = {entry["name"]: entry["value"] for entry in configs if not entry["is_default"]}
     found["warnings"] = [f"{entry['name']}: {entry['warning']}" for entry in configs if "warning" in entry]
+    if "mirror_source" in found:
+        found["warnings"].append(_read_only_text(found["mirror_source"]))
     found["partitions"] = [without_links(entry) for entry in client.get_list(f"{_path(name)}/partitions")]
     return found
+
+
+def _read_only_text(mirror_source: str) -> str:
+    cluster_id = mirrored_cluster_id(mirror_source)
+    if cluster_id is None:
+        return "read-only until `kraft restore` has run to its end"
+    return f"a mirror of cluster {printable(cluster_id)}, read-only until `kraft mirror promote`"
 
 
 def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
@@ -206,6 +217,8 @@ def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
         "ReplicationFactor": found["replication_factor"],
         "Configs": configs,
     }
+    if (cluster_id := mirrored_cluster_id(found.get("mirror_source", ""))) is not None:
+        headline["MirrorOf"] = printable(cluster_id)
     lines = [facts_line([f"{label}: {value}" for label, value in headline.items()])]
     for entry in found["partitions"]:
         leader = "none" if entry["leader_id"] is None else entry["leader_id"]

@@ -215,8 +215,8 @@ _CONFIGS: Final = (
             "How many in-sync replicas must store a write with `acks=all`; capped at the number of replicas. "
             "`kraft up -n 3`: 2."),
     TopicConfig(name=MIRROR_SOURCE, type=ConfigType.STRING, default="", broker_key=MIRROR_SOURCE,
-                documentation="What the topic is being restored from; until `kraft restore` deletes the setting, "
-                "the topic is read-only. Only a new topic can get it."),
+                documentation="What the topic is a copy of. It is read-only until `kraft mirror promote` or "
+                "`kraft restore` deletes the setting. Only a new topic can get it."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
     _flag("remote.log.copy.disable", "remote.log.copy.disable",
           "Copy no more records to the store; those that it has can still be read."),

@@ -1,13 +1,15 @@
 """Appends to a topic with `mirror.source`, which keep the offsets that the batches have.
 
-Only committed records are copied, so a batch has no producer, and the log no foreign transaction (R5). Offsets may be
-missing between batches. No limit of the topic on size or time applies: the source has accepted the records.
+Only committed records are copied, so a batch has no producer, and the log no foreign transaction (R5, M3). Offsets may
+be missing between batches. No limit of the topic on size or time applies: the source has accepted the records. The
+leader takes these appends only while the topic has the setting, and meanwhile no others (M2).
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batches, stamp
@@ -19,11 +21,6 @@ if TYPE_CHECKING:
 
 WAIT_MS: Final = 10_000
 """For the replicas of an append."""
-BATCHES_MAX: Final = 5_000
-BYTES_MAX: Final = 16 << 20
-"""Of one append, unless it is a single batch."""
-OFFSET_SPAN_MAX: Final = 2**31 - 1
-"""One append goes into one segment, whose index counts offsets in 31 bits."""
 OFFSET_MAX: Final = 2**62
 
 

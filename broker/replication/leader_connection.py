@@ -134,7 +134,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         try:
             answers = self._wire.received(nbytes)
         except ValueError as error:
-            self._fail(ConnectionAbortedError(f"invalid answer from the leader: {error}"))
+            self._fail(ConnectionAbortedError(f"invalid answer: {error}"))
             self.close()
             return
         for correlation_id, response in answers:

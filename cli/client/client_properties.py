@@ -42,17 +42,10 @@ class ClientProperties:
 
 def read_client_properties(path: Path) -> ClientProperties:
     """Read the file; raises Failure for one that can't be used, without its content."""
-    try:
-        found = _read(path)
-    except ConfigError as error:
-        raise Failure(str(error), ExitCode.USAGE) from None
+    found = read_properties(path)
     addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
-    is_encrypted = any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses))
-    implied = ("SASL_SSL" if "sasl.mechanism" in found else "SSL") if is_encrypted else "PLAINTEXT"
-    protocol = found.get("security.protocol", implied).upper()
-    if protocol not in _PROTOCOLS:
-        raise Failure(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}", ExitCode.USAGE)
-    user, password = _login(path, found) if protocol.startswith("SASL") else (None, "")
+    protocol = security_protocol_in(path, found, addresses=addresses)
+    user, password = login_in(path, found) if protocol.startswith("SASL") else (None, "")
     kind = found.get("ssl.truststore.type", "JKS").upper()
     location = found.get("ssl.truststore.location")
     if location and kind != "PEM":
@@ -67,6 +60,24 @@ def read_client_properties(path: Path) -> ClientProperties:
     authority = found.get("ssl.truststore.certificates") or found.get("ssl.ca.pem")
     servers = _LISTENER_NAME.sub("", addresses) if "bootstrap.servers" in found else None
     return ClientProperties(protocol, user, password, file, authority, servers)
+
+
+def read_properties(path: Path) -> dict[str, str]:
+    """All settings of the file; raises as `read_client_properties`."""
+    try:
+        return _read(path)
+    except ConfigError as error:
+        raise Failure(str(error), ExitCode.USAGE) from None
+
+
+def security_protocol_in(path: Path, found: dict[str, str], *, addresses: str = "") -> str:
+    """That of the settings, else the one that addresses such as `SSL://host:9093` imply."""
+    is_encrypted = any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses))
+    implied = ("SASL_SSL" if "sasl.mechanism" in found else "SSL") if is_encrypted else "PLAINTEXT"
+    protocol = found.get("security.protocol", implied).upper()
+    if protocol not in _PROTOCOLS:
+        raise Failure(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}", ExitCode.USAGE)
+    return protocol
 
 
 def certificates_in(text: str) -> str:
@@ -86,7 +97,8 @@ def _read(path: Path) -> dict[str, str]:
     return found
 
 
-def _login(path: Path, found: dict[str, str]) -> tuple[str, str]:
+def login_in(path: Path, found: dict[str, str]) -> tuple[str, str]:
+    """The user and the password of the settings; raises Failure."""
     mechanism = found.get("sasl.mechanism", "GSSAPI").upper()
     if mechanism not in _MECHANISMS:
         known = ", ".join(_MECHANISMS)

@@ -6,13 +6,13 @@ state of its own: it goes on after any failure, and writes nothing twice.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Iterable, Iterator
+from collections.abc import AsyncGenerator
 from typing import Final
 
 from archive.checkpoints import PartitionCopy
 from archive.manifests import Manifest
 from archive.partition_files import PartitionFiles
-from broker.copying.copied_batches import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
+from broker.copying.append_limits import append_runs
 from broker.errors import ExpectedOffsetError
 from broker.transactions.batch_stamps import without_producers
 from cli.copying.partition_routes import PartitionWriter
@@ -81,24 +81,6 @@ class PartitionRestore:
         offset = max(self._end_offset, self._copy.start_offset)
         async with contextlib.aclosing(read_pieces(self._files, manifest, offset)) as pieces:
             async for piece in pieces:
-                for batches in _requests(committed_batches(piece, offset, self._copy.end_offset)):
+                for batches in append_runs(committed_batches(piece, offset, self._copy.end_offset)):
                     yield without_producers(batches)
                 progress.add(len(piece.slice.data))
-
-
-def _requests(batches: Iterable[RecordBatch]) -> Iterator[list[RecordBatch]]:
-    """The batches in runs that one write may have."""
-    run: list[RecordBatch] = []
-    size_bytes = 0
-    for batch in batches:
-        size_bytes += batch.size_bytes
-        if run and (
-            len(run) == BATCHES_MAX
-            or size_bytes > BYTES_MAX
-            or batch.next_offset - run[0].base_offset > OFFSET_SPAN_MAX
-        ):
-            yield run
-            run, size_bytes = [], batch.size_bytes
-        run.append(batch)
-    if run:
-        yield run

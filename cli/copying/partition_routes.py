@@ -1,4 +1,4 @@
-"""A partition of a running cluster as a backup reads it and a restore writes it: the interfaces, and HTTP.
+"""A partition of a running cluster as a backup reads it, and a restore or a mirror writes it: interfaces, and HTTP.
 
 Each request is repeated while that may help, at most for the command's timeout, and then raises Failure.
 """
@@ -47,6 +47,7 @@ class PartitionRoutes:
         self._path = f"{topic_path(topic_name)}/partitions/{partition}"
         self._topic_id = topic_id
         self._waits_for_leader = waits_for_leader
+        self._is_patient = True
 
     async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
         query = f"offset={offset}" + (
@@ -80,7 +81,15 @@ class PartitionRoutes:
 
     async def start_at(self, start_offset: int) -> None:
         path, start = f"{self._path}/records:trim", {"before_offset": start_offset}
-        await asyncio.to_thread(self._client.send, "POST", path, start, repeatable=True, patient=True)
+        await asyncio.to_thread(
+            self._client.send,
+            "POST",
+            path,
+            start,
+            repeatable=True,
+            retry=self._waits_for_leader,
+            patient=self._is_patient,
+        )
 
     async def _write(self, expected_offset: int, query: str, body: bytes | bytearray) -> Answer:
         try:
@@ -116,7 +125,7 @@ class PartitionRoutes:
             repeatable=True,
             retry=self._waits_for_leader,
             attempt_s=ATTEMPT_S,
-            patient=True,
+            patient=self._is_patient,
         )
 
     def _turn_to_leader(self, answer: Answer) -> None:
@@ -125,3 +134,17 @@ class PartitionRoutes:
         if any(server.url == url for server in client.servers):
             while client.server.url != url:
                 client.next_server()
+
+
+class SingleAttempts(PartitionRoutes):
+    """For a caller that repeats requests itself, and chooses the client by the partition's leader."""
+
+    def __init__(self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int) -> None:
+        super().__init__(client, topic_name=topic_name, topic_id=topic_id, partition=partition, waits_for_leader=False)
+        self._is_patient = False
+        self.leader_id: int | None = None
+        """As the last answer has named it."""
+
+    def _turn_to_leader(self, answer: Answer) -> None:
+        if (text := answer.headers.get("X-Leader-Id", "")).isdecimal():
+            self.leader_id = int(text)

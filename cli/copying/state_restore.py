@@ -34,7 +34,7 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
     if kept := sorted(name for name, user in access.users.items() if present.users.get(name, user) != user):
         current().notice(f"These users exist, and keep their passwords: {printable(names_text(kept))}.")
     for acls in runs(sorted(set(access.acls) - set(present.acls)), ENTRIES_AT_ONCE):
-        client.send("POST", f"{CLUSTER}/acls:batch", {"data": [_acl_document(acl) for acl in acls]}, repeatable=True)
+        client.send("POST", f"{CLUSTER}/acls:batch", {"data": [acl_document(acl) for acl in acls]}, repeatable=True)
     if _STRICTNESS.index(access.control) > _STRICTNESS.index(present.control):
         try:
             client.send("PUT", f"{CLUSTER}/access-control", {"control": access.control}, repeatable=True)
@@ -59,7 +59,7 @@ def _create_user(client: HttpClient, user: tuple[str, Credentials]) -> None:
             raise
 
 
-def _acl_document(acl: Acl) -> dict[str, str]:
+def acl_document(acl: Acl) -> dict[str, str]:
     return {
         "resource_type": acl.pattern.resource_type.name,
         "resource_name": acl.pattern.name,

@@ -14,10 +14,10 @@ SETTINGS = ("offsets.topic.num.partitions=3", "transaction.state.log.num.partiti
 
 
 @contextlib.asynccontextmanager
-async def running_site(folder, size=1, settings=(), http=None):
+async def running_site(folder, size=1, settings=(), http=None, **more):
     folder.mkdir(exist_ok=True)
     http = http or HttpSettings(unknown_topic_wait_s=0.05, leader_wait_s=1.0)
-    async with RealCluster(folder, size, (*SETTINGS, *settings), http=http) as cluster:
+    async with RealCluster(folder, size, (*SETTINGS, *settings), http=http, **more) as cluster:
         yield Site(cluster)
 
 

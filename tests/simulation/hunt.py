@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from tests.simulation import mutants
 from tests.simulation.backups import mutants as backup_mutants
 from tests.simulation.groups import mutants as group_mutants
+from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
 from tests.simulation.run import Finding, run
 from tests.simulation.tiering import mutants as tiering_mutants
@@ -14,6 +15,7 @@ from tests.simulation.transactions import mutants as transaction_mutants
 MUTANTS = [
     *mutants.MUTANTS,
     *backup_mutants.MUTANTS,
+    *mirror_mutants.MUTANTS,
     *tiering_mutants.MUTANTS,
     *transaction_mutants.MUTANTS,
     *group_mutants.MUTANTS,

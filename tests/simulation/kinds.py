@@ -7,6 +7,7 @@ from tests.simulation.clock_faults import OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
+from tests.simulation.mirrors.course import MirrorCourse
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
@@ -25,6 +26,7 @@ TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
 BACKUPS: Final = "backups"
+MIRRORS: Final = "mirrors"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
@@ -45,6 +47,7 @@ KINDS: Final = {
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),
     OPERATOR: Kind(OperatorCourse, Mistakes, ((3, 3), (4, 3), (3, 3), (3, 1), (3, 3), (2, 1), (1, 1)), OperatedCluster),
+    MIRRORS: Kind(MirrorCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),

@@ -21,6 +21,7 @@ from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
     GROUPS,
+    MIRRORS,
     ONE_FAILURE,
     OPERATOR,
     REPLICATION,
@@ -56,6 +57,7 @@ QUICKLY_FOUND = (
 FOUND_IN_SECONDS = (
     "delete_before_commit", "objects_without_aborts", "upload_to_the_high_watermark",
     "aborts_outlast_their_markers", "later_aborts_are_not_copied",
+    "mirrors_are_writable", "mirrors_copy_aborted_records", "mirrors_keep_producers",
     "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",
     "a_zombie_recovers", "answer_before_decision", "answers_are_applied_late", "any_end_is_a_repeat",
     "counted_before_the_sync", "earlier_aborts_are_not_listed", "followers_delete_what_is_committed",
@@ -172,6 +174,15 @@ def test_r5_a_restore_has_exactly_the_committed_records_whatever_fails(seeds: ra
     assert counts["commands cut short"] >= len(seeds)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("seeds", [pytest.param(range(6), marks=pytest.mark.ci), range(6, 60)], ids=str)
+def test_m1_to_m3_a_mirror_has_exactly_the_committed_records_whatever_fails(seeds: range) -> None:
+    counts = sum((checked(seed, MIRRORS).transactions for seed in seeds), Counter[str]())
+    assert counts["mirrored records"] >= 20 * len(seeds)
+    assert counts["mirrors killed"] >= len(seeds)
+
+
 def test_transactions_are_read_from_a_store_that_fails() -> None:
     assert checked(0, TIERED_TRANSACTIONS).transactions["committed"]
 
@@ -261,7 +272,7 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STGRL".index(promise[0]), int(promise[1:])
+    return "STGRML".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 from aiohttp import web
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
@@ -22,7 +22,7 @@ from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
 from metadata.remote.topic_rules import is_stored
-from metadata.topic_configs import in_force
+from metadata.topic_configs import MIRROR_SOURCE, in_force
 from metadata.topic_names import INTERNAL_TOPICS
 
 PATH: Final = "/topics/-/summaries"
@@ -47,6 +47,8 @@ class TopicSummary(Answer):
     """-1: for ever."""
     retention_bytes: int | None
     """Of each partition; -1: without a limit."""
+    mirror_source: str | UnsetType = UNSET
+    """The setting `mirror.source`, while the topic is a read-only copy."""
 
 
 class TopicSummaryList(Listing, tag="KraftTopicSummaryList"):
@@ -122,6 +124,7 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
         cleanup_policy=None,
         retention_ms=None,
         retention_bytes=None,
+        mirror_source=topic.configs.get(MIRROR_SOURCE, UNSET),
     )
 
 

@@ -23,6 +23,7 @@ from metadata.bounds import MAX_CONFIGS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICAS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
 from metadata.requests import ConfigChange, CreatePartitionsRequest, CreateTopicRequest, DeleteTopicRequest
+from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import INTERNAL_TOPICS, check_name
 from wire.identifiers import uuid_to_text
 
@@ -78,6 +79,8 @@ class TopicData(Resource, tag="KafkaTopic"):
     configs: Relationship
     partition_reassignments: Relationship
     authorized_operations: list[str] | UnsetType = UNSET
+    mirror_source: str | UnsetType = UNSET
+    """The setting `mirror.source`, while the topic is a read-only copy: a mirror, or a restore that is not complete."""
 
 
 class TopicDataList(Listing, tag="KafkaTopicList"):
@@ -110,6 +113,7 @@ def _topic_body(links: Links, topic: Topic, *, with_operations: bool = False) ->
         partitions_count=len(topic.partitions),
         replication_factor=len(topic.partitions[0].replicas),
     )
+    resource.mirror_source = topic.configs.get(MIRROR_SOURCE, UNSET)
     if with_operations:
         operations = client_rights().operations(ResourceType.TOPIC, topic.name)
         resource.authorized_operations = [operation.name for operation in operations]

@@ -49,7 +49,13 @@ class SimulatedRoutes:
 
     async def end_at(self, expected_offset: int, end_offset: int) -> None:
         await self._ask(
-            lambda node, replica: copied_batches.end_log_at(node, replica, end_offset, expected_offset=expected_offset)
+            lambda node, replica: copied_batches.end_log_at(
+                replica,
+                end_offset,
+                expected_offset=expected_offset,
+                producer_ids=node.producer_ids,
+                now_ms=node.clock.wall_ms(),
+            )
         )
 
     async def start_at(self, start_offset: int) -> None:

@@ -1,0 +1,69 @@
+"""Adds the source's ACLs to this cluster's, and names the users that they need. It removes none."""
+
+from typing import Final
+
+from broker.steps import runs
+from cli.client.http_client import CLUSTER
+from cli.copying.state_restore import ENTRIES_AT_ONCE, acl_document
+from cli.mirroring.source import Source, refusal
+from cli.mirroring.target import Target
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import Failure
+from cli.terminal.rendering import count
+from metadata.access.acl_filter import ANY, acl_of_codes
+from metadata.access.acls import ANY_NAME, Acl, Permission
+from wire.errors import ErrorCode, RefusedError
+from wire.messages import ApiKey
+from wire.messages.describe_acls import DescribeAclsRequest
+
+_ALL_ACLS: Final = DescribeAclsRequest(ANY, None, ANY, None, None, ANY, ANY)
+
+
+class AclCopier:
+    def __init__(self, source: Source, target: Target, troubles: Troubles) -> None:
+        self._source = source
+        self._target = target
+        self._troubles = troubles
+        self._copied: set[Acl] = set()
+
+    async def copy(self) -> None:
+        """Raises Failure."""
+        acls, refused = await self._read()
+        new = sorted(acls - self._copied, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
+        for some in runs(new, ENTRIES_AT_ONCE):  # those that deny come first, so no moment allows too much
+            await self._target.send("POST", f"{CLUSTER}/acls:batch", {"data": [acl_document(acl) for acl in some]})
+        if new:
+            await self._advise(acls, new)
+        self._copied = acls
+        if refused:
+            raise Failure(f"{count(len(refused), 'ACL')} of the source can't be copied, such as {refused[0]}")
+
+    async def _read(self) -> tuple[set[Acl], list[str]]:
+        """The source's ACLs, and texts about those that this cluster does not know."""
+        answer = await self._source.ask_any(ApiKey.DESCRIBE_ACLS, _ALL_ACLS)
+        if answer.error_code == ErrorCode.SECURITY_DISABLED:
+            self._troubles.notice_once("The source has no access control, so there are no ACLs to copy.")
+        elif answer.error_code:
+            raise refusal(answer.error_code, needs="Describe on the cluster")
+        acls, refused = set(), []
+        for resource in answer.resources:
+            for one in resource.acls:
+                codes = resource.resource_type, resource.pattern_type, one.operation, one.permission_type
+                try:
+                    acls.add(acl_of_codes(*codes, name=resource.resource_name, principal=one.principal, host=one.host))
+                except RefusedError as error:
+                    refused.append(f"one of {one.principal} for {resource.resource_name}: {error.message}")
+        return acls, refused
+
+    async def _advise(self, acls: set[Acl], new: list[Acl]) -> None:
+        users = {row["user_name"] for row in await self._target.get_list(f"{CLUSTER}/users")}
+        principals = {acl.entry.principal for acl in new} - {acl.entry.principal for acl in self._copied}
+        names = {one.removeprefix("User:") for one in principals if one.startswith("User:")} - users - {ANY_NAME}
+        control = (await self._target.call(lambda client: client.get(f"{CLUSTER}/access-control")))["control"]
+        advice = "" if control == "on" else " They apply after `kraft acl enforce on`."
+        self._troubles.notice_once(f"This cluster has the source's {count(len(acls), 'ACL')}.{advice}")
+        if names:
+            listed = ", ".join(sorted(names))
+            self._troubles.notice_once(
+                f"Passwords can't be copied. Create these users (`kraft user create`): {listed}."
+            )

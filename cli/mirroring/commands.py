@@ -1,0 +1,247 @@
+"""`kraft mirror` and `kraft mirror promote`."""
+
+import asyncio
+import contextlib
+import re
+import signal
+import threading
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.client.http_client import DEFAULT_TIMEOUT_S
+from cli.completion import complete_topics
+from cli.copying.arguments import topic_pattern
+from cli.mirroring import promotion
+from cli.mirroring.acls import AclCopier
+from cli.mirroring.mirror_run import MirrorChoices, MirrorRun
+from cli.mirroring.progress import MirrorProgress, summary_text
+from cli.mirroring.source import Source
+from cli.mirroring.source_connection import Address
+from cli.mirroring.source_login import read_source_login
+from cli.mirroring.target import THREADS_MAX, Target
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import KraftCommand, command, current
+from cli.terminal.rendering import count, print_document, print_rows
+from metadata.image import OPERATIONS_METADATA_VERSION
+
+KAFKA_PORT: Final = 9092
+_ADDRESS: Final = re.compile(r"(?:\w+://)?(?:\[(?P<v6>[^\]]+)\]|(?P<host>[^\s:/@\[\]]+))(?::(?P<port>[0-9]{1,5}))?")
+
+
+def source_addresses(text: str) -> list[Address]:
+    addresses = []
+    for one in text.split(","):
+        found = _ADDRESS.fullmatch(one.strip())
+        port = 0 if found is None else int(found["port"] or KAFKA_PORT)
+        if found is None or not 0 < port <= 65535 or one.strip().startswith(("http://", "https://")):
+            raise click.BadParameter("expected host:port,... of Kafka listeners, such as kafka-1:9092,kafka-2:9092.")
+        addresses.append(Address(found["v6"] or found["host"], port))
+    return addresses
+
+
+def _source_options(function: Callable[..., None]) -> Callable[..., None]:
+    for option in (
+        click.option(
+            *("--groups", "group_pattern"),
+            type=topic_pattern,
+            metavar="REGEX",
+            help="Only the groups whose whole name matches.  [default: all]",
+        ),
+        click.option(
+            *("--from-config", "config"),
+            type=click.Path(dir_okay=False, path_type=Path),
+            metavar="FILE",
+            help="A Java client's properties for the source: TLS (PEM or PKCS12) and a login (PLAIN or SCRAM).",
+        ),
+        click.option(
+            *("--from", "addresses"),
+            type=source_addresses,
+            metavar="SERVERS",
+            help="Kafka listeners of the source, as host:port,...",
+        ),
+    ):
+        function = option(function)
+    return function
+
+
+class _CommandWithCommands(KraftCommand, click.Group):
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_options(ctx, formatter)
+        self.format_commands(ctx, formatter)
+
+
+@command(cls=_CommandWithCommands, invoke_without_command=True, subcommand_metavar="[promote ...]")
+@_source_options
+@click.option(
+    *("--topics", "pattern"),
+    type=topic_pattern,
+    metavar="REGEX",
+    help="Only the topics whose whole name matches.  [default: all but internal ones]",
+)
+@click.option("--acls", "copies_acls", is_flag=True, help="Add the source's ACLs, and name the users to create.")
+@click.option(
+    *("-r", "--replication-factor"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Of new topics.  [default: the source's, at most the number of brokers]",
+)
+@click.option("--once", is_flag=True, help="Stop at the ends that the partitions have now.")
+def mirror(
+    *,
+    addresses: list[Address] | None,
+    config: Path | None,
+    group_pattern: re.Pattern[str] | None,
+    pattern: re.Pattern[str] | None,
+    copies_acls: bool,
+    replication_factor: int | None,
+    once: bool,
+) -> None:
+    """Copy a running Kafka to this cluster, and follow it: committed records at their offsets, settings and groups.
+
+    Mirrored topics are read-only until they are promoted. The command changes nothing at the source, and keeps no
+    state: after any failure, run it again. A partition in trouble is named, others go on, and the exit code is 1.
+
+    \b
+      kraft mirror --from kafka:9092 --from-config client.properties
+      kraft mirror --from kafka:9092 --topics 'orders|logs-.*' --once
+      kraft mirror promote --from kafka:9092 orders
+    """  # noqa: D301 - click's mark for "keep these lines"
+    context = click.get_current_context()
+    if context.invoked_subcommand is not None:
+        if any(context.params.values()):
+            raise click.UsageError("The options of promote come after it: kraft mirror promote --from SERVERS TOPIC.")
+        return
+    if addresses is None:
+        raise click.UsageError("Name the source: kraft mirror --from kafka:9092.")
+    choices = MirrorChoices(
+        is_topic_selected=_selection(pattern),
+        is_group_selected=_selection(group_pattern),
+        replication_factor=replication_factor,
+        stops=once,
+        timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
+    )
+    source = Source(addresses, read_source_login(config))
+    asyncio.run(_mirror(source, _target(), choices, copies_acls=copies_acls, needs_topics=pattern is not None))
+
+
+def _selection(pattern: re.Pattern[str] | None) -> Callable[[str], object]:
+    return (lambda _: True) if pattern is None else pattern.fullmatch
+
+
+def _target() -> Target:
+    target = Target(current())
+    if target.metadata_version < OPERATIONS_METADATA_VERSION:
+        raise Failure("this cluster can't hold mirrors yet: upgrade all nodes, then kraft cluster upgrade")
+    return target
+
+
+@contextlib.asynccontextmanager
+async def _running(source: Source, target: Target, choices: MirrorChoices) -> AsyncIterator[MirrorRun]:
+    progress = MirrorProgress(current())
+    with progress.line, contextlib.closing(source):
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+        await source.refresh()
+        yield MirrorRun(source, target, progress, choices)
+
+
+async def _mirror(
+    source: Source, target: Target, choices: MirrorChoices, *, copies_acls: bool, needs_topics: bool
+) -> None:
+    async with _running(source, target, choices) as run:
+        if not run.topics.selected():
+            nothing = "has no such topic" if needs_topics else "has no topic"
+            nothing += " that its user may describe" if source.login.user or source.login.tls else ""
+            if needs_topics and choices.stops:
+                raise Failure(f"--topics matches whole names, and the source {nothing}", ExitCode.NOT_FOUND)
+            run.troubles.notice_once(f"The source {nothing}.")
+        steps = {"the ACLs": AclCopier(source, target, run.troubles).copy} if copies_acls else {}
+        working = asyncio.ensure_future(run.supervise(run.copy_once(steps) if choices.stops else run.run_on(steps)))
+        received = _cancel_on_signals(working)
+        with contextlib.suppress(asyncio.CancelledError):
+            await working
+        run.troubles.show(is_last=not received)
+    facts = run.facts()
+    print_document(current(), facts, [summary_text(facts)])
+    if received and choices.stops:
+        raise Failure("stopped before the ends were reached", ExitCode.INTERRUPTED)
+    if facts["troubles"]:
+        raise Failure(f"the mirror is not complete: see {count(len(facts['troubles']), 'trouble')} above")
+    if signal.SIGINT in received:
+        raise KeyboardInterrupt
+
+
+def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
+    """Returns the list of the signals that have come. After the first one, another ends the process at once."""
+    loop, received = asyncio.get_running_loop(), list[int]()
+    numbers = (signal.SIGINT, signal.SIGTERM) if threading.current_thread() is threading.main_thread() else ()
+
+    def on_signal(number: int) -> None:
+        received.append(number)
+        task.cancel()
+        for one in numbers:
+            loop.remove_signal_handler(one)
+            signal.signal(one, signal.SIG_DFL)
+
+    for number in numbers:
+        loop.add_signal_handler(number, on_signal, number)
+    return received
+
+
+@command(short_help="Make mirrored topics writable, when their producers have stopped.")
+@click.argument("names", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
+@_source_options
+@click.option("--force", is_flag=True, help="The source is lost: take the topics as they are, without asking it.")
+def promote(
+    *,
+    names: tuple[str, ...],
+    addresses: list[Address] | None,
+    config: Path | None,
+    group_pattern: re.Pattern[str] | None,
+    force: bool,
+) -> None:
+    """Make mirrored topics writable, when their producers at the source have stopped. This can't be undone.
+
+    It refuses (exit code 4) while a partition there has an open transaction, or has grown in the last two seconds.
+    Then it copies the last records and the groups' offsets. It may run beside the mirror, and be repeated.
+
+    \b
+      kraft mirror promote --from kafka:9092 orders payments
+      kraft mirror promote --force orders
+    """  # noqa: D301 - click's mark for "keep these lines"
+    if force == (addresses is not None):
+        raise click.UsageError("Give either --from SERVERS, or --force if the source is lost.")
+    source = None if addresses is None else Source(addresses, read_source_login(config))
+    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), group_pattern))
+    if current().is_machine_readable:
+        print_rows(current(), (), rows)
+        return
+    for row in rows:
+        name = row["topic_name"]
+        click.echo(f"Promoted topic {name}." if row["was_mirror"] else f"Topic {name} takes writes already.")
+
+
+async def _promote(
+    source: Source | None, target: Target, names: Sequence[str], group_pattern: re.Pattern[str] | None
+) -> list[dict[str, Any]]:
+    rows = await promotion.find_topics(target, names)
+    mirrors = {name: row for name, row in rows.items() if "mirror_source" in row}
+    if source is not None:
+        choices = MirrorChoices(
+            is_topic_selected=mirrors.__contains__,
+            is_group_selected=_selection(group_pattern),
+            stops=True,
+            evens_ends=True,
+            timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
+        )
+        async with _running(source, target, choices) as run:
+            await run.supervise(promotion.catch_up(run, rows, timeout_s=choices.timeout_s))
+    await asyncio.gather(*(promotion.open_topic(target, row) for row in mirrors.values()))
+    return [{"topic_name": name, "was_mirror": name in mirrors} for name in names]
+
+
+assert isinstance(mirror, click.Group)
+mirror.add_command(promote)

@@ -1,0 +1,242 @@
+"""Fetches committed records from one broker of the source, for all mirrored partitions that it leads.
+
+Fetches name the leader epoch and the epoch of the last batch, so the source shows a truncation (KIP-320). They have no
+session: one for 1,000 idle partitions costs a few milliseconds. An answer counts only for the `PartitionMirror`, the
+offset and the leader that it was asked for (M1).
+"""
+
+import asyncio
+import contextlib
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from cli.mirroring.feed import Feed
+from cli.mirroring.partition_mirror import PartitionMirror, StoppedError
+from cli.mirroring.source import Leader, Source, refusal
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import ExitCode, Failure
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
+from wire.messages.list_offsets import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
+
+FETCH_BYTES: Final = 4 << 20
+QUEUED_BYTES_MAX: Final = 24 << 20
+"""For all leaders here together. Each has its part, so one that does not answer holds up no other."""
+WAIT_MS: Final = 700
+SHORT_WAIT_MS: Final = 50
+"""While a partition is left out of the fetch that may be ready soon."""
+ROUND_S: Final = 0.2
+"""Between fetches that leave nothing behind: each partition with records costs a request and a sync here."""
+ANSWER_S: Final = 40.0
+"""A source with tiered storage may take long."""
+_CHOICE_S: Final = 2e-6
+"""About what it costs to look at one partition."""
+IDS_SINCE: Final = 13
+READ_COMMITTED: Final = 1
+AT_SOURCE: Final = "source"
+"""The side of a partition's troubles at the source."""
+
+
+@dataclass(kw_only=True)
+class FetchContext:
+    """What the fetchers of all brokers share."""
+
+    source: Source
+    troubles: Troubles
+    has_goals: bool
+    """Whether each partition stops at the end that it first sees."""
+    on_loss: Callable[[Feed, range], None]
+    written: asyncio.Event
+    feeds: dict[tuple[str, int], Feed] = field(default_factory=dict)
+    leaders_are_stale: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class _Asked(NamedTuple):
+    feed: Feed
+    mirror: PartitionMirror
+    leader: Leader
+    offset: int
+
+    @property
+    def is_current(self) -> bool:
+        feed = self.feed
+        return feed.mirror is self.mirror and feed.leader == self.leader and self.mirror.fetch_offset == self.offset
+
+
+class Fetcher:
+    def __init__(self, context: FetchContext, broker_id: int) -> None:
+        self.feeds: list[Feed] = []
+        """Those that the broker leads."""
+        self._context = context
+        self._broker_id = broker_id
+        self._rounds = itertools.count(1)
+        self._loop = asyncio.get_running_loop()
+
+    async def run(self) -> None:
+        while True:
+            began_s = self._loop.time()
+            asked, is_any_left_out = self._choose()
+            if not asked:
+                await (self._wait_for_writes() if is_any_left_out else asyncio.sleep(ROUND_S))
+                continue
+            is_hurried = is_any_left_out or self._context.has_goals
+            try:
+                pause_s = await self._round(asked, SHORT_WAIT_MS if is_hurried else WAIT_MS)
+            except Failure as failure:
+                for one in asked:
+                    self._fail(one, failure)
+            else:
+                if pause_s is not None:
+                    await asyncio.sleep(began_s + pause_s - self._loop.time())
+
+    async def _wait_for_writes(self) -> None:
+        self._context.written.clear()
+        await asyncio.sleep(len(self._context.feeds) * _CHOICE_S * 10)
+        await wait_for_event(self._context.written, ROUND_S)
+
+    def _choose(self) -> tuple[list[_Asked], bool]:
+        """The partitions to fetch, first those that have waited longest; and whether one must wait for this cluster."""
+        full, now_s = _full_leaders(self._context.feeds.values()), self._loop.time()
+        asked, is_any_left_out = [], False
+        for feed in sorted(self.feeds, key=lambda feed: feed.served_round):
+            if feed.is_stopped or feed.has_read_all or feed.fetch_due_s > now_s:
+                continue
+            if (mirror := feed.mirror) is None or (full and feed.destination.leader_id in full):
+                is_any_left_out = True
+            else:
+                asked.append(_Asked(feed, mirror, feed.leader, mirror.fetch_offset))
+        return asked, is_any_left_out
+
+    async def _round(self, asked: list[_Asked], wait_ms: int) -> float | None:
+        """Returns how long after its beginning the next round should begin; None: at once."""
+        if self._context.has_goals and (new := [one for one in asked if one.feed.goal is None]):
+            for one, offset in (await self._offsets(new, LATEST_TIMESTAMP, committed_only=True)).items():
+                one.feed.goal = offset
+            return None
+        connection = self._context.source.connection(self._broker_id, for_fetches=True)
+        answer: FetchResponse = await connection.ask(ApiKey.FETCH, _request(asked, wait_ms), timeout_s=ANSWER_S)
+        if answer.error_code:
+            raise refusal(answer.error_code, needs="Read on the topic")
+        is_by_id = connection.version(ApiKey.FETCH) >= IDS_SINCE
+        by_key = {(one.feed.topic_id if is_by_id else one.feed.topic, one.feed.partition): one for one in asked}
+        answered = [
+            (found, data)
+            for topic in answer.responses
+            for data in topic.partitions
+            if (found := by_key.get((topic.topic_id if is_by_id else topic.topic, data.partition_index))) is not None
+        ]
+        if not is_by_id:
+            answered = await self._of_same_topics(answered)
+        is_behind = self._take(answered)
+        if unbounded := [one for one, _ in answered if one.mirror.needs_bounds and not one.feed.is_stopped]:
+            await self._find_bounds([one._replace(offset=one.mirror.fetch_offset) for one in unbounded])
+        if answer.throttle_time_ms:
+            await asyncio.sleep(answer.throttle_time_ms / 1000)
+        return None if is_behind else ROUND_S
+
+    async def _of_same_topics(self, answered: list[tuple[_Asked, PartitionData]]) -> list[tuple[_Asked, PartitionData]]:
+        """Before Kafka 3.1 a fetch names its topics, and another topic may have the name by now."""
+        names = {one.feed.topic for one, data in answered if data.records or data.error_code}
+        ids = await self._context.source.topic_ids(names) if names else {}
+        other = PartitionData(error_code=ErrorCode.INCONSISTENT_TOPIC_ID)
+        return [
+            (one, other if one.feed.topic in names and ids.get(one.feed.topic) != one.feed.topic_id else data)
+            for one, data in answered
+        ]
+
+    def _take(self, answered: Iterable[tuple[_Asked, PartitionData]]) -> bool:
+        """Give the partitions their answers; returns whether a fetch at once would bring more."""
+        round_number, is_behind = next(self._rounds), False
+        for one, data in answered:
+            feed, mirror = one.feed, one.mirror
+            if not one.is_current:
+                is_behind = True
+            elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                mirror.needs_bounds = is_behind = True
+            elif data.error_code:
+                self._fail(one, refusal(data.error_code, needs="Read on the topic"))
+            else:
+                try:
+                    mirror.on_fetch(data, goal=feed.goal)
+                except StoppedError as error:
+                    feed.stop(error)
+                has_more = mirror.position < data.last_stable_offset
+                is_behind = is_behind or (has_more and mirror.fetch_offset != one.offset)
+                if data.records or not has_more:
+                    feed.served_round = round_number
+                feed.fetch_backoff.reset()
+                self._context.troubles.clear(feed.name, side=AT_SOURCE, goes_on=not feed.is_stopped)
+                feed.wake()
+        return is_behind
+
+    async def _find_bounds(self, asked: list[_Asked]) -> None:
+        starts = await self._offsets(asked, EARLIEST_TIMESTAMP)
+        for one, end_offset in (await self._offsets(list(starts), LATEST_TIMESTAMP)).items():
+            try:
+                lost = one.mirror.on_bounds(starts[one], end_offset)
+            except StoppedError as error:
+                one.feed.stop(error)
+                continue
+            if lost:
+                self._context.on_loss(one.feed, lost)
+            if one.is_current:
+                self._fail(one, refusal(ErrorCode.OFFSET_OUT_OF_RANGE, needs=""))
+            one.feed.wake()
+
+    async def _offsets(self, asked: list[_Asked], timestamp: int, *, committed_only: bool = False) -> dict[_Asked, int]:
+        """The offsets of those partitions that have answered."""
+        by_led = {one.feed.led: one for one in asked}
+        answers = await self._context.source.list_offsets(
+            self._broker_id, by_led, timestamp, committed_only=committed_only
+        )
+        found = {}
+        for led, offset in answers.items():
+            if isinstance(offset, Failure):
+                self._fail(by_led[led], offset)
+            elif by_led[led].is_current:
+                found[by_led[led]] = offset
+        return found
+
+    def _fail(self, one: _Asked, failure: Failure) -> None:
+        feed, context = one.feed, self._context
+        if feed.leader == one.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
+            context.troubles.note(feed.name, failure, side=AT_SOURCE)
+            feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.next_pause_s()
+            if failure.exit_code is ExitCode.UNAVAILABLE:
+                context.leaders_are_stale.set()
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+
+
+def _full_leaders(feeds: Iterable[Feed]) -> set[int | None]:
+    """The leaders here whose partitions have queued their part."""
+    queued = Counter[int | None]()
+    for feed in feeds:
+        if feed.mirror is not None:
+            queued[feed.destination.leader_id] += feed.mirror.queued_bytes
+    return {leader_id for leader_id, size_bytes in queued.items() if size_bytes * len(queued) > QUEUED_BYTES_MAX}
+
+
+def _request(asked: Iterable[_Asked], wait_ms: int) -> FetchRequest:
+    topics: dict[str, FetchTopic] = {}
+    for feed, mirror, leader, offset in asked:
+        if (topic := topics.get(feed.topic)) is None:
+            topic = topics[feed.topic] = FetchTopic(feed.topic, feed.topic_id, [])
+        topic.partitions.append(
+            FetchPartition(feed.partition, leader.epoch, offset, mirror.last_epoch, -1, FETCH_BYTES)
+        )
+    return FetchRequest(
+        max_wait_ms=wait_ms,
+        min_bytes=1,
+        max_bytes=FETCH_BYTES,
+        isolation_level=READ_COMMITTED,
+        topics=list(topics.values()),
+    )

@@ -1,0 +1,287 @@
+"""One run of the mirror: starts a feed for each partition and a fetcher for each broker, and follows the source.
+
+It runs until it is stopped, or until each partition has reached the end that it first saw. A trouble holds up only its
+subject. A bug in any task ends the command.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from cli.client.cluster_partitions import Row
+from cli.copying.checkpoint_texts import names_text, time_text
+from cli.mirroring.feed import HERE, Backoff, Feed, Totals
+from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher, wait_for_event
+from cli.mirroring.groups import GroupCopier
+from cli.mirroring.progress import MirrorProgress
+from cli.mirroring.source import Leader, Source
+from cli.mirroring.target import Target, TargetPartition
+from cli.mirroring.topics import MirroredTopic, TopicFollower
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import ExitCode, Failure
+from wire.identifiers import NO_LEADER
+
+TOPICS_S: Final = 4.0
+GROUPS_S: Final = 1.0
+LEADERS_S: Final = 0.2
+"""The least time between two requests for the source's leaders."""
+SHOW_S: Final = 0.5
+LOOK_S: Final = 0.02
+METADATA: Final = "the leaders"
+TOPICS: Final = "the topics"
+LOSSES_MAX: Final = 100
+"""How many of the last losses a document lists."""
+
+Step = Callable[[], Awaitable[object]]
+"""It raises Failure, or returns whether it must be repeated."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class MirrorChoices:
+    """What the command's options select."""
+
+    is_topic_selected: Callable[[str], object]
+    is_group_selected: Callable[[str], object]
+    replication_factor: int | None = None
+    stops: bool = False
+    """Whether to stop at the ends that it first sees."""
+    evens_ends: bool = False
+    """Whether each log must then end here at exactly that offset."""
+    timeout_s: float
+    """How long a run that stops waits without any progress."""
+
+
+class MirrorRun:
+    def __init__(self, source: Source, target: Target, progress: MirrorProgress, choices: MirrorChoices) -> None:
+        """`source` has been refreshed."""
+        self.source = source
+        self.target = target
+        self.troubles = troubles = Troubles(progress.warn, progress.notice)
+        self._progress = progress
+        self._choices = choices
+        self._totals = Totals()
+        self._lost: list[Row] = []
+        self._context = FetchContext(
+            source=source,
+            troubles=troubles,
+            has_goals=choices.stops,
+            on_loss=self._on_loss,
+            written=self._totals.changed,
+        )
+        self.feeds = self._context.feeds
+        self.topics = TopicFollower(
+            source=source,
+            target=target,
+            troubles=troubles,
+            feeds=self,
+            is_selected=choices.is_topic_selected,
+            replication_factor=choices.replication_factor,
+        )
+        self.groups = GroupCopier(source, target, troubles, self.feeds, choices.is_group_selected)
+        self._fetchers: dict[int, Fetcher] = {}
+        self._feed_tasks: dict[Feed, asyncio.Task[None]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._now_s = asyncio.get_running_loop().time
+        self._bug: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    async def supervise(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run `work` beside the tasks of the mirror, and end them with it."""
+        main = asyncio.ensure_future(work)
+        self._start(self._follow_leaders())
+        self._start(self._every(SHOW_S, self._show))
+        try:
+            await asyncio.wait([main, self._bug], return_when=asyncio.FIRST_COMPLETED)
+            (self._bug if self._bug.done() else main).result()
+        finally:
+            for task in (tasks := [main, *self._tasks]):
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        def on_done(task: asyncio.Task[None]) -> None:
+            self._tasks.discard(task)
+            if not task.cancelled() and (error := task.exception()) is not None and not self._bug.done():
+                self._bug.set_exception(error)
+
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(on_done)
+        return task
+
+    # ---- a run without an end
+
+    async def run_on(self, steps: Mapping[str, Step]) -> None:
+        """`steps`: what else to copy, by its subject. The first attempt at each comes before any record."""
+        for subject, step in steps.items():
+            await self._attempt(subject, step)
+            self._start(self._every(TOPICS_S, partial(self._attempt, subject, step)))
+        self._start(self._every(GROUPS_S, self.groups.copy))
+        while True:
+            self._totals.topics_are_stale.clear()
+            await self._attempt(TOPICS, partial(self.topics.follow, self.topics.selected()))
+            await asyncio.sleep(GROUPS_S)
+            await wait_for_event(self._totals.topics_are_stale, TOPICS_S - GROUPS_S)
+
+    async def _every(self, interval_s: float, step: Step) -> None:
+        while True:
+            due_s = self._now_s() + interval_s
+            await step()
+            await asyncio.sleep(max(due_s - self._now_s(), interval_s / 4))
+
+    async def _attempt(self, subject: str, step: Step) -> bool:
+        """Returns whether to try again: the step has returned that, or failed for a reason that may pass."""
+        try:
+            is_incomplete = await step()
+        except Failure as failure:
+            self.troubles.note(subject, failure)
+            return failure.exit_code is ExitCode.UNAVAILABLE
+        self.troubles.clear(subject)
+        return bool(is_incomplete)
+
+    # ---- a run that stops
+
+    async def _complete(self, subject: str, step: Step) -> None:
+        """Repeat a step while that may help, at most for the timeout."""
+        deadline_s, backoff = self._now_s() + self._choices.timeout_s, Backoff()
+        while await self._attempt(subject, step) and self._now_s() < deadline_s:
+            self._context.leaders_are_stale.set()
+            await asyncio.sleep(backoff.next_pause_s())
+
+    async def copy_once(self, steps: Mapping[str, Step]) -> None:
+        """As `run_on`, with the groups' offsets after the records. What is missing afterwards has a trouble."""
+        for subject, step in steps.items():
+            await self._complete(subject, step)
+        await self._copy_to_ends()
+        await self._complete("the offsets", partial(self.groups.copy, is_last=True))
+        if self.troubles.may_pass(METADATA):  # its effects have their own troubles
+            self.troubles.clear(METADATA, goes_on=False)
+        if capped := self.groups.capped_groups():
+            self._progress.warn(
+                f"these groups are ahead of the copy, and would read records again: {names_text(capped)}"
+            )
+
+    async def _copy_to_ends(self) -> None:
+        wanted = self.topics.selected()
+
+        def still_wanted() -> Awaitable[bool]:
+            now = self.source.topics
+            kept = {name: one for name, one in wanted.items() if name in now and now[name].topic_id == one.topic_id}
+            for name in wanted.keys() - kept.keys():
+                self.troubles.note(f"topic {name}", Failure("the source has deleted it meanwhile"), side=AT_SOURCE)
+            return self.topics.follow(kept)
+
+        await self._complete(TOPICS, still_wanted)
+        reached, deadline_s, topics_due_s = None, 0.0, 0.0
+        while waiting := [feed for feed in self.feeds.values() if not self._has_ended(feed)]:
+            now_s = self._now_s()
+            if reached != (now := self._reach()):
+                reached, deadline_s = now, now_s + self._choices.timeout_s
+            if now_s > deadline_s:
+                self._give_up(waiting)
+                break
+            if now_s > topics_due_s and (self._totals.topics_are_stale.is_set() or any(map(_has_no_leader, waiting))):
+                self._totals.topics_are_stale.clear()
+                await self._complete(TOPICS, still_wanted)
+                topics_due_s = self._now_s() + GROUPS_S
+            await asyncio.sleep(LOOK_S * (1 + len(self.feeds) / 200))
+
+    def _has_ended(self, feed: Feed) -> bool:
+        if any(self.troubles.needs_operator(feed.name, side=side) for side in (HERE, AT_SOURCE)):
+            feed.is_stopped = True
+        return (feed.has_read_all or feed.is_stopped) and feed.is_idle
+
+    def _reach(self) -> tuple[int, int]:
+        """A value that changes with any progress."""
+        mirrors = [feed.mirror for feed in self.feeds.values() if feed.mirror and feed.mirror.stable_offset is not None]
+        return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
+
+    def _give_up(self, feeds: list[Feed]) -> None:
+        silence = Failure(f"nothing has come for {self._choices.timeout_s:g} s", ExitCode.UNAVAILABLE)
+        for feed in feeds:
+            if not any(self.troubles.may_pass(feed.name, side=side) for side in (HERE, AT_SOURCE)):
+                self.troubles.note(feed.name, silence)
+            self._feed_tasks[feed].cancel()
+            feed.is_stopped = True
+
+    # ---- feeds and their fetchers
+
+    def start_feed(self, topic: MirroredTopic, row: Row) -> None:
+        there, index = topic.source, row["partition_id"]
+        destination = TargetPartition(self.target, there.name, topic.topic_id, index, row["leader_id"])
+        feed = Feed(there.name, there.topic_id, index, destination, troubles=self.troubles, totals=self._totals)
+        feed.evens_end, feed.leader = self._choices.evens_ends, self._leader_of(feed)
+        self.feeds[there.name, index] = feed
+        self._feed_tasks[feed] = self._start(feed.run(row["log_end_offset"] or 0))
+        self._fetcher_of(feed).feeds.append(feed)
+
+    def end_feeds(self, topic: MirroredTopic) -> None:
+        name = topic.source.name
+        for index in range(topic.partitions_count):
+            feed = self.feeds.pop((name, index))
+            self._feed_tasks.pop(feed).cancel()
+            feed.mirror, feed.is_stopped = None, True
+            for side in ("", HERE, AT_SOURCE):
+                self.troubles.clear(feed.name, side=side, goes_on=False)
+        self.groups.forget(name)
+
+    def _leader_of(self, feed: Feed) -> Leader:
+        topic = self.source.topics.get(feed.topic)
+        if topic is None or topic.topic_id != feed.topic_id or feed.partition >= len(topic.leaders):
+            return Leader()
+        return topic.leaders[feed.partition]
+
+    def _fetcher_of(self, feed: Feed) -> Fetcher:
+        """Partitions without a leader have a fetcher too, all of whose attempts fail."""
+        broker_id = feed.leader.broker_id
+        if broker_id not in self._fetchers:
+            self._fetchers[broker_id] = Fetcher(self._context, broker_id)
+            self._start(self._fetchers[broker_id].run())
+        return self._fetchers[broker_id]
+
+    async def _follow_leaders(self) -> None:
+        are_stale = self._context.leaders_are_stale
+        while True:
+            await asyncio.sleep(LEADERS_S)
+            await wait_for_event(are_stale, TOPICS_S - LEADERS_S)
+            are_stale.clear()
+            await self._attempt(METADATA, self.source.refresh)
+            for fetcher in self._fetchers.values():
+                fetcher.feeds = []
+            for feed in self.feeds.values():
+                if (leader := self._leader_of(feed)) != feed.leader:
+                    feed.leader, feed.fetch_due_s = leader, 0.0
+                self._fetcher_of(feed).feeds.append(feed)
+
+    # ---- what it says
+
+    def _on_loss(self, feed: Feed, offsets: range) -> None:
+        first, last = offsets.start, offsets.stop - 1
+        self._lost.append({"partition": feed.name, "first_offset": first, "last_offset": last})
+        self._progress.warn(f"{feed.name}: the source has deleted offsets {first} to {last} before they were copied")
+
+    async def _show(self) -> None:
+        self.troubles.show()
+        self._progress.show(self._totals.size_bytes, self.facts)
+
+    def facts(self) -> dict[str, Any]:
+        lags = [None if feed.mirror is None else feed.mirror.lag for feed in self.feeds.values() if not feed.is_stopped]
+        return {
+            "time": time_text(time.time_ns() // 1_000_000),
+            "source_cluster_id": self.source.cluster_id,
+            "topics_count": len(self.topics.mirrored),
+            "partitions_count": len(self.feeds),
+            "groups_count": len(self.groups.groups),
+            "records_count": self._totals.records_count,
+            "size_bytes": self._totals.size_bytes,
+            "bytes_per_s": self._progress.bytes_per_s,
+            "lag": None if None in lags else sum(filter(None, lags)),
+            "lost": self._lost[-LOSSES_MAX:],
+            "troubles": self.troubles.shown,
+        }
+
+
+def _has_no_leader(feed: Feed) -> bool:
+    return feed.leader.broker_id == NO_LEADER

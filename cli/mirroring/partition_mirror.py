@@ -1,0 +1,254 @@
+"""What to fetch from one partition of the source, and what to write here (pure).
+
+It begins at the end of the log here, and is replaced whenever that end is in doubt, so the mirror needs no state.
+Invariants:
+- M1: each offset between `end_offset` and `position` is in the queue, or has no committed record at the source, or was
+  reported as lost. Nothing is queued before the source has shown that it continues the copy.
+- M3: what is queued has no producer; the leader here stamps its own epoch.
+- M4: a group's offset is capped at `end_offset`, which all in-sync replicas have.
+"""
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from broker.copying.append_limits import BATCHES_MAX, OFFSET_SPAN_MAX, append_runs
+from broker.replication.fetched import Fetched, visible_batches
+from broker.transactions.batch_stamps import without_producers
+from logstore.log_answers import LogSlice
+from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_EPOCH
+from wire.messages.fetch import PartitionData
+from wire.record_batch import Buffer, RecordBatch, iterate_batches
+from wire.record_filter import delete_horizon_ms
+
+JOINED_BYTES_MAX: Final = 2 << 20
+START_AGAIN: Final = "Nothing was deleted here; to copy the topic again, delete it here"
+
+
+class StoppedError(Exception):
+    """The partition can't be mirrored any further; the text says where and why."""
+
+
+class Fingerprint(NamedTuple):
+    """What shows whether two logs have the same batch."""
+
+    base_offset: int
+    next_offset: int
+    is_marker: bool
+    crc: int | None
+    """Without its producer; None if compaction has changed the batch."""
+
+    @classmethod
+    def of(cls, batch: RecordBatch) -> "Fingerprint":
+        is_whole = batch.record_count == batch.last_offset_delta + 1 and delete_horizon_ms(batch) is None
+        crc = RecordBatch(without_producers([batch]), 0).crc if is_whole else None
+        return cls(batch.base_offset, batch.next_offset, batch.is_control, crc)
+
+
+class Append(NamedTuple):
+    batches: bytearray
+    base_offset: int
+    end_offset: int
+    batches_count: int
+    records_count: int
+
+
+class EndAt(NamedTuple):
+    """Let the log end here, with a marker that readers skip."""
+
+    end_offset: int
+
+
+class StartAt(NamedTuple):
+    start_offset: int
+
+
+Write = Append | EndAt | StartAt
+
+
+class PartitionMirror:
+    def __init__(self, *, start_offset: int, end_offset: int, last: Fingerprint | None) -> None:
+        """The log here, which is committed up to its end, and the batch before the end if there is one."""
+        self.start_offset = start_offset
+        self.end_offset = end_offset
+        self.position = end_offset
+        """The next offset to read at the source."""
+        self.last_epoch: int = NO_EPOCH
+        """The source's leader epoch of the batch before `position`."""
+        self.queued_bytes = 0
+        """With those of the append that is under way."""
+        self.stable_offset: int | None = None
+        """The source's last stable offset, once it has shown that it continues the copy."""
+        self.needs_bounds = False
+        """Whether the source's log may begin or end elsewhere than expected: call `on_bounds`."""
+        self._unconfirmed = last
+        self._source_start = 0
+        self._source_end = 0
+        self._queue: deque[Append] = deque()
+
+    # ---- the source
+
+    @property
+    def fetch_offset(self) -> int:
+        return self.position if self._unconfirmed is None else self.position - 1
+
+    def on_fetch(self, data: PartitionData, *, goal: int | None = None) -> None:
+        """Take the answer to a fetch of committed records at `fetch_offset`, up to `goal`. Raises StoppedError."""
+        if (diverging := data.diverging_epoch).end_offset >= 0:
+            offset = min(diverging.end_offset, self.position - 1)
+            raise self._diverged(f"has other records than were copied, from offset {offset} or earlier on")
+        self._source_start, self._source_end = data.log_start_offset, data.high_watermark
+        self.needs_bounds = data.high_watermark < self.position
+        buffer = data.records or memoryview(b"")
+        assert isinstance(buffer, memoryview), "a decoded answer has one"
+        batches = self._intact_batches(buffer, data.last_stable_offset)
+        size_bytes = batches[-1].position + batches[-1].size_bytes if batches else 0
+        aborted = tuple((one.producer_id, one.first_offset) for one in data.aborted_transactions or ())
+        fetched = Fetched(LogSlice(buffer[:size_bytes], 0, 0), 0, 0, 0, aborted=aborted)
+        committed = [batch for batch in visible_batches(fetched) if batch.record_count]
+        if self._unconfirmed is not None and not self._confirm(self._unconfirmed, batches, committed):
+            return
+        self.stable_offset = data.last_stable_offset
+        self._queue_batches(
+            [one for one in committed if one.next_offset > self.position and (goal is None or one.base_offset < goal)]
+        )
+        if read := [one for one in batches if goal is None or one.base_offset < goal]:
+            self._advance(read[-1])
+        if goal is not None and len(read) < len(batches):  # the offsets up to the next batch are a hole
+            self.position = max(self.position, goal)
+
+    def on_bounds(self, start_offset: int, end_offset: int) -> range:
+        """Take the source's earliest and latest offset; returns the offsets that it has deleted before they were read.
+
+        Raises StoppedError.
+        """
+        self.needs_bounds = False
+        if end_offset < self.position:
+            raise self._diverged(f"ends at offset {end_offset}, but was copied up to {self.position}")
+        self._source_start, self._source_end = start_offset, end_offset
+        lost = range(self.position, start_offset) if self.position else range(0)
+        if start_offset >= self.position:
+            self.position, self.last_epoch, self._unconfirmed = start_offset, NO_EPOCH, None
+        return lost
+
+    def _intact_batches(self, buffer: Buffer, stable_offset: int) -> list[RecordBatch]:
+        """The whole batches below the last stable offset; the first one that can't be copied stops the partition."""
+        batches: list[RecordBatch] = []
+        reason = None
+        try:
+            for batch in iterate_batches(buffer):
+                if batch.next_offset > stable_offset:
+                    break
+                if not batch.crc_is_valid():  # a new CRC would hide the damage (S18)
+                    reason = "a damaged batch: its CRC is wrong"
+                    break
+                batches.append(batch)
+        except RefusedError as refused:
+            is_old = refused.code is ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT
+            reason = "a message format before Kafka 0.11: use MirrorMaker 2 for it" if is_old else "a damaged batch"
+        if reason is not None and not (batches and batches[-1].next_offset > self.position):
+            raise StoppedError(f"at offset {self.position} the source has {reason}")
+        return batches
+
+    def _confirm(self, last: Fingerprint, batches: list[RecordBatch], committed: list[RecordBatch]) -> bool:
+        """Compare the last batch here with the source's, if it has sent that one or a later one."""
+        theirs = next((one for one in batches if one.next_offset >= last.next_offset), None)
+        if theirs is None:
+            return False
+        if theirs.base_offset < last.next_offset and theirs.record_count:  # else compaction has removed it
+            is_committed = any(one.position == theirs.position for one in committed)
+            if not (_is_same(last, Fingerprint.of(theirs)) if is_committed else last.is_marker):
+                raise self._diverged(
+                    f"has other records than were copied, from offset {last.base_offset} or earlier on"
+                )
+        self._unconfirmed = None
+        return True
+
+    def _queue_batches(self, batches: list[RecordBatch]) -> None:
+        copied_to = self._queue[-1].end_offset if self._queue else self.end_offset
+        if batches and batches[0].base_offset < copied_to:
+            raise self._diverged(f"has other records than were copied, from offset {batches[0].base_offset} on")
+        for run in append_runs(batches):
+            joined, records_count = without_producers(run), sum(batch.record_count for batch in run)
+            self._queue.append(Append(joined, run[0].base_offset, run[-1].next_offset, len(run), records_count))
+            self.queued_bytes += len(joined)
+
+    def _advance(self, last: RecordBatch) -> None:
+        if last.next_offset >= self.position:
+            self.position, self.last_epoch = last.next_offset, last.partition_leader_epoch
+
+    def _diverged(self, finding: str) -> StoppedError:
+        self.stable_offset = None
+        self._queue.clear()
+        self.queued_bytes = 0
+        return StoppedError(f"the source {finding}: it was truncated, as after an unclean election. {START_AGAIN}")
+
+    # ---- this cluster
+
+    def next_write(self, *, evens_end_at: int | None = None) -> Write | None:
+        """What to write at `end_offset`; pass it to `on_written`, or drop this object.
+
+        `evens_end_at`: the source's final end, at which the log must end here too.
+        """
+        if self.stable_offset is None:
+            return None
+        start = self._source_start
+        if self.start_offset < min(start, self.end_offset):
+            return StartAt(min(start, self.end_offset))
+        if self.end_offset < start and self._has_no_record_at(start):
+            return EndAt(start)  # a group that waits there would else be before the start, later
+        if self._queue:
+            return self._join_queued()
+        if evens_end_at is not None and self.end_offset < evens_end_at <= self.position:
+            return EndAt(evens_end_at)
+        return None
+
+    def _has_no_record_at(self, offset: int) -> bool:
+        """Whether it is known that no batch to copy begins at the offset or before it."""
+        if self._queue:
+            return self._queue[0].base_offset > offset
+        return self.position > offset or self.position == offset == self._source_end
+
+    def _join_queued(self) -> Append:
+        """Join the first appends of the queue into one, which stays in it until it is written."""
+        first = self._queue.popleft()
+        parts, size_bytes = [first.batches], len(first.batches)
+        while self._queue:
+            following = self._queue[0]
+            size_bytes += len(following.batches)
+            batches_count = first.batches_count + following.batches_count
+            span = following.end_offset - first.base_offset
+            if size_bytes > JOINED_BYTES_MAX or batches_count > BATCHES_MAX or span > OFFSET_SPAN_MAX:
+                break
+            parts.append(self._queue.popleft().batches)
+            records_count = first.records_count + following.records_count
+            first = Append(first.batches, first.base_offset, following.end_offset, batches_count, records_count)
+        if len(parts) > 1:
+            first = first._replace(batches=bytearray().join(parts))
+        self._queue.appendleft(first)
+        return first
+
+    def on_written(self, write: Write) -> None:
+        if isinstance(write, StartAt):
+            self.start_offset = write.start_offset
+            return
+        self.end_offset = write.end_offset
+        if isinstance(write, Append) and self._queue:
+            self.queued_bytes -= len(self._queue.popleft().batches)
+
+    # ---- progress
+
+    @property
+    def lag(self) -> int | None:
+        """How many offsets below the source's last stable one are not copied yet; None while that is not known."""
+        if self.stable_offset is None:
+            return None
+        return max(0, self.stable_offset - (self._queue[0].base_offset if self._queue else self.position))
+
+    def capped(self, group_offset: int) -> int | None:
+        """The offset to commit here for a group's offset at the source; None while the copy is not confirmed."""
+        return None if self.stable_offset is None else min(group_offset, self.end_offset)
+
+
+def _is_same(ours: Fingerprint, theirs: Fingerprint) -> bool:
+    return ours[:3] == theirs[:3] and (ours.crc is None or theirs.crc is None or ours.crc == theirs.crc)

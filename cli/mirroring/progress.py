@@ -1,0 +1,69 @@
+"""How far a mirror is: on a terminal in one line, and with `--format ndjson` in a document every few seconds."""
+
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import click
+
+from cli.terminal.invocation import Invocation
+from cli.terminal.plain_text import printable
+from cli.terminal.progress import StatusLine
+from cli.terminal.rendering import count, json_text, size
+
+DOCUMENT_S: Final = 5.0
+RATE_SAMPLES: Final = 10
+
+Facts = Mapping[str, Any]
+
+
+class MirrorProgress:
+    """All output of a running mirror. Texts may have names and messages of the source."""
+
+    def __init__(self, invocation: Invocation) -> None:
+        self.line = StatusLine(invocation)
+        self._invocation = invocation
+        self._samples = deque([(time.monotonic(), 0)], maxlen=RATE_SAMPLES)
+        self._document_due_s = time.monotonic() + DOCUMENT_S
+
+    def notice(self, text: str) -> None:
+        self.line.clear()
+        self._invocation.notice(printable(text))
+
+    def warn(self, text: str) -> None:
+        """Printed also with --quiet."""
+        self.line.clear()
+        click.echo(f"kraft: {printable(text)}", err=True)
+
+    def show(self, size_bytes: int, read_facts: Callable[[], Facts]) -> None:
+        now_s = time.monotonic()
+        self._samples.append((now_s, size_bytes))
+        if self._invocation.format == "ndjson" and now_s >= self._document_due_s:
+            self._document_due_s = max(now_s, self._document_due_s + DOCUMENT_S)
+            self.line.clear()
+            click.echo(json_text(read_facts()))
+        if self.line.is_due:
+            self.line.show(_status_text(read_facts()))
+
+    @property
+    def bytes_per_s(self) -> int:
+        (first_s, first_bytes), (last_s, last_bytes) = self._samples[0], self._samples[-1]
+        return round((last_bytes - first_bytes) / (last_s - first_s)) if last_s > first_s else 0
+
+
+def _status_text(facts: Facts) -> str:
+    lag = "?" if facts["lag"] is None else f"{facts['lag']:,}"
+    troubles = f"{len(facts['troubles']):,} in trouble, " if facts["troubles"] else ""
+    return (
+        f"Lag {lag}, {troubles}copied {size(facts['size_bytes'])} at {size(facts['bytes_per_s'])}/s; "
+        f"{count(facts['topics_count'], 'topic')}, {count(facts['groups_count'], 'group')}"
+    )
+
+
+def summary_text(facts: Facts) -> str:
+    return (
+        f"Mirrored {count(facts['topics_count'], 'topic')} with {count(facts['partitions_count'], 'partition')} and "
+        f"{count(facts['groups_count'], 'group')}: {count(facts['records_count'], 'new record')}, "
+        f"{size(facts['size_bytes'])}."
+    )

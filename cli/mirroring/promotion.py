@@ -1,0 +1,178 @@
+"""Makes mirrors ordinary topics: checks that the source is quiet, copies the rest, and deletes `mirror.source` (M2).
+
+Nothing is promoted unless every named topic ends here exactly where it ends at the source. Each step can be repeated,
+and a mirror may run meanwhile.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from broker.errors import ExpectedOffsetError
+from cli.client.cluster_partitions import Row, list_partitions, topic_path
+from cli.client.http_client import HttpClient
+from cli.copying.checkpoint_texts import lines_text, names_text
+from cli.mirroring.feed import Backoff
+from cli.mirroring.mirror_run import MirrorRun
+from cli.mirroring.mirror_source import mirrored_cluster_id
+from cli.mirroring.source import LedPartition, Source
+from cli.mirroring.target import Target, TargetPartition
+from cli.terminal.failure import ExitCode, Failure
+from metadata.topic_configs import MIRROR_SOURCE
+from wire.messages.list_offsets import LATEST_TIMESTAMP
+
+QUIET_S: Final = 2.0
+OPENING_S: Final = 3.0
+"""How long to wait until the leaders know of a promotion."""
+NOT_PROMOTED: Final = "nothing was promoted"
+
+Key = tuple[str, int]
+
+
+class _Ends(NamedTuple):
+    last_stable_offset: int
+    high_watermark: int
+
+
+async def find_topics(target: Target, names: Sequence[str]) -> dict[str, Row]:
+    """The topics here; raises Failure if one is missing or is being restored."""
+
+    def read(client: HttpClient) -> dict[str, Row]:
+        return {name: client.get(topic_path(name)) for name in names}
+
+    rows = await target.call(read)
+    for name, row in rows.items():
+        if "mirror_source" in row and mirrored_cluster_id(row["mirror_source"]) is None:
+            message = f"topic {name} is no mirror, but is being restored: run `kraft restore` again; {NOT_PROMOTED}"
+            raise Failure(message, ExitCode.CONFLICT)
+    return rows
+
+
+async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float) -> None:
+    """Return when these topics are complete, with their groups' offsets; raises Failure."""
+    _check_sources(run, rows)
+    first = await _read_ends(run.source, list(rows), timeout_s)
+    await _check_writable(run.target, [name for name, row in rows.items() if "mirror_source" not in row], first)
+    if not any("mirror_source" in row for row in rows.values()):
+        return
+    _check_quiet(first, first)
+    await asyncio.sleep(QUIET_S)
+    _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
+    await run.copy_once({})
+    run.troubles.show(is_last=True)
+    if run.troubles.shown:
+        raise Failure(f"the copy is not complete: {NOT_PROMOTED}")
+    _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
+    for key, ends in first.items():
+        if key[0] in run.topics.mirrored and (
+            (mirror := run.feeds[key].mirror) is None or mirror.end_offset != ends.high_watermark
+        ):
+            raise Failure(f"{key[0]}-{key[1]} has changed meanwhile, and {NOT_PROMOTED}: try again", ExitCode.CONFLICT)
+    if running := sorted(name for name, group in run.groups.groups.items() if not group.is_stopped):
+        run.troubles.notice_once(
+            f"These groups have members at the source, and will read again here what they read there from now on: "
+            f"{names_text(running)}."
+        )
+
+
+def _check_sources(run: MirrorRun, rows: Mapping[str, Row]) -> None:
+    for name, row in rows.items():
+        there, mirror_source = run.source.topics.get(name), row.get("mirror_source")
+        if mirror_source is None or (there is not None and mirror_source == run.topics.mirror_source_of(there)):
+            continue
+        code = ExitCode.CONFLICT
+        if (cluster_id := mirrored_cluster_id(mirror_source)) != run.source.cluster_id:
+            reason = f"mirrors cluster {cluster_id}, but --from is cluster {run.source.cluster_id}"
+        elif there is None:
+            reason, code = "is deleted at the source, or its user may not describe it", ExitCode.NOT_FOUND
+        else:
+            reason = "was deleted at the source and created again"
+        raise Failure(f"topic {name} {reason}: {NOT_PROMOTED}; --force promotes it as it is", code)
+
+
+async def _check_writable(target: Target, names: Sequence[str], ends: Mapping[Key, _Ends]) -> None:
+    """A topic that is no mirror counts as promoted before, unless it plainly lacks records of the source."""
+    for name in names:
+        rows = await target.call(partial(list_partitions, topic=name))
+        here = {row["partition_id"]: row["high_watermark"] for row in rows}
+        for (topic, index), there in ends.items():
+            if topic == name and (end := here.get(index, 0)) is not None and end < there.high_watermark:
+                raise Failure(
+                    f"topic {name} is no mirror, and {name}-{index} ends at offset {end}, at the source at "
+                    f"{there.high_watermark}: it was created here, or written there since; {NOT_PROMOTED}",
+                    ExitCode.CONFLICT,
+                )
+
+
+def _check_quiet(first: Mapping[Key, _Ends], now: Mapping[Key, _Ends]) -> None:
+    lines = []
+    for (topic, index), ends in now.items():
+        if (topic, index) not in first:
+            lines.append(f"{topic}-{index} is new")
+        elif (before := first[topic, index].high_watermark) != ends.high_watermark:
+            lines.append(f"{topic}-{index} is being written: its end has moved from {before} to {ends.high_watermark}")
+        elif ends.last_stable_offset < ends.high_watermark:
+            lines.append(f"{topic}-{index} has an open transaction, from offset {ends.last_stable_offset} on")
+    lines += [f"{topic}-{index} is gone" for topic, index in first.keys() - now.keys()]
+    if lines:
+        heading = f"the source is still in use, and {NOT_PROMOTED}: stop its producers, and try again"
+        raise Failure(lines_text(heading, lines), ExitCode.CONFLICT)
+
+
+async def _read_ends(source: Source, names: Sequence[str], timeout_s: float) -> dict[Key, _Ends]:
+    """The ends of all partitions of these topics at the source; waits for its elections."""
+    deadline_s, backoff = time.monotonic() + timeout_s, Backoff()
+    while True:
+        try:
+            await source.refresh()
+            return await _ask_leaders(source, names)
+        except Failure as failure:
+            if failure.exit_code is not ExitCode.UNAVAILABLE or time.monotonic() > deadline_s:
+                raise Failure(f"{failure.message}; {NOT_PROMOTED}", failure.exit_code) from None
+        await asyncio.sleep(backoff.next_pause_s())
+
+
+async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]:
+    by_broker: dict[int, list[LedPartition]] = {}
+    for topic in filter(None, map(source.topics.get, names)):
+        for index, leader in enumerate(topic.leaders):
+            by_broker.setdefault(leader.broker_id, []).append(LedPartition(topic.name, index, leader.epoch))
+    found = {}
+    for broker_id, led in by_broker.items():
+        try:
+            stable = await source.list_offsets(broker_id, led, LATEST_TIMESTAMP, committed_only=True)
+            latest = await source.list_offsets(broker_id, led, LATEST_TIMESTAMP)
+        except Failure as failure:
+            stable = latest = dict.fromkeys(led, failure)
+        for one in led:
+            for offset in (answers := (stable[one], latest[one])):
+                if isinstance(offset, Failure):
+                    raise Failure(f"{one.topic}-{one.partition}: {offset.message}", offset.exit_code)
+            found[one.topic, one.partition] = _Ends(*(offset for offset in answers if isinstance(offset, int)))
+    return dict(sorted(found.items()))
+
+
+async def open_topic(target: Target, row: Row) -> None:
+    """Delete `mirror.source`, and wait until the leaders know it: producers do not repeat a refused write."""
+    name = row["topic_name"]
+    change = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    path = f"{topic_path(name)}/configs:alter"
+    await target.call(lambda client: client.send("POST", path, change, repeatable=True, patient=True))
+    with contextlib.suppress(Failure, TimeoutError):
+        async with asyncio.timeout(OPENING_S):
+            partitions = await target.call(lambda client: list_partitions(client, topic=name))
+            led = {one["leader_id"]: one["partition_id"] for one in partitions if one["leader_id"] is not None}
+            for leader_id, index in led.items():
+                await _until_copies_are_refused(TargetPartition(target, name, row["topic_id"], index, leader_id))
+
+
+async def _until_copies_are_refused(partition: TargetPartition) -> None:
+    with contextlib.suppress(Failure):
+        while True:
+            with contextlib.suppress(ExpectedOffsetError):
+                async with partition.turn() as routes:
+                    await routes.end_at(0, 0)  # writes nothing
+            await asyncio.sleep(0.02)

@@ -1,0 +1,147 @@
+"""How to reach the source, from a Java client's properties (`--from-config`): TLS and the login.
+
+Stores are PEM or PKCS12. Their content decides, not `ssl.*store.type`: Java reads PKCS12 under its default type JKS
+too. No message has a password or a key, and no key is written to a disk unencrypted.
+"""
+
+import secrets
+import shlex
+import ssl
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from cli.client.client_properties import certificates_in, login_in, read_properties, security_protocol_in
+from cli.terminal.failure import ExitCode, Failure
+from kraft.tls.contexts import client_context, public_client_context
+
+_PEM: Final = b"-----BEGIN "
+_JAVA_STORES: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
+"""The first bytes of JKS and JCEKS."""
+
+
+@dataclass(frozen=True, slots=True)
+class SourceLogin:
+    tls: ssl.SSLContext | None = None
+    mechanism: str | None = None
+    user: str = ""
+    password: str = field(default="", repr=False)
+
+
+def read_source_login(path: Path | None) -> SourceLogin:
+    """Raises Failure for a file that can't be used."""
+    if path is None:
+        return SourceLogin()
+    found = read_properties(path)
+    protocol = security_protocol_in(path, found)
+    tls = _TlsSettings(path, found).context() if protocol.endswith("SSL") else None
+    if not protocol.startswith("SASL"):
+        return SourceLogin(tls)
+    user, password = login_in(path, found)
+    return SourceLogin(tls, found["sasl.mechanism"].upper(), user, password)
+
+
+class _TlsSettings:
+    def __init__(self, path: Path, found: Mapping[str, str]) -> None:
+        self._path = path
+        self._found = found
+
+    def context(self) -> ssl.SSLContext:
+        context = self._trusting_context()
+        if self._found.get("ssl.endpoint.identification.algorithm", "https").lower() in {"", "none"}:
+            context.check_hostname = False
+        if (key := self._first_set("ssl.keystore.location", "ssl.keystore.key", "ssl.key.location")) is not None:
+            self._add_certificate(context, key)
+        return context
+
+    def _trusting_context(self) -> ssl.SSLContext:
+        key = self._first_set("ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem")
+        if key is None or self._found[key] == "probe":  # librdkafka's word for those of the system
+            return public_client_context()
+        content, context = self._content(key), client_context()
+        if _PEM not in content:
+            content = self._unpack(key, content, "ssl.truststore.password", key_password=None)
+        try:
+            context.load_verify_locations(cadata=certificates_in(content.decode(errors="replace")))
+        except (ssl.SSLError, ValueError):
+            raise self._refusal(key, "it has no certificate") from None
+        return context
+
+    def _add_certificate(self, context: ssl.SSLContext, key: str) -> None:
+        content, password = self._content(key), secrets.token_hex(32).encode()
+        if _PEM in content:
+            if chain := self._first_set("ssl.keystore.certificate.chain", "ssl.certificate.location"):
+                content += b"\n" + self._content(chain)
+            content = self._pack_pem(key, content, password)
+        else:
+            content = self._unpack(key, content, "ssl.keystore.password", key_password=password)
+        with tempfile.NamedTemporaryFile() as file:  # the ssl module takes a key only from a file
+            file.write(content)
+            file.flush()
+            try:
+                context.load_cert_chain(file.name, password=password)
+            except ssl.SSLError:
+                raise self._refusal(key, "it needs a private key with its certificate") from None
+
+    def _pack_pem(self, key: str, content: bytes, key_password: bytes) -> bytes:
+        """The key encrypted with `key_password`, and the certificates."""
+        from cryptography.hazmat.primitives import serialization as formats  # noqa: PLC0415 - slow to import
+
+        given = self._found.get("ssl.key.password", "").encode() if b"ENCRYPTED" in content else None
+        try:
+            private_key = formats.load_pem_private_key(content, given)
+        except (ValueError, TypeError):
+            raise self._refusal(key, "it has no private key, or ssl.key.password is wrong") from None
+        encryption = formats.BestAvailableEncryption(key_password)
+        packed = private_key.private_bytes(formats.Encoding.PEM, formats.PrivateFormat.PKCS8, encryption)
+        return packed + certificates_in(content.decode(errors="replace")).encode()
+
+    def _unpack(self, key: str, content: bytes, password_key: str, *, key_password: bytes | None) -> bytes:
+        """A PKCS12 store as PEM; with `key_password` its key too, encrypted with that."""
+        from cryptography.hazmat.primitives import serialization as formats  # noqa: PLC0415 - slow to import
+        from cryptography.hazmat.primitives.serialization import pkcs12  # noqa: PLC0415 - as above
+
+        if content.startswith(_JAVA_STORES):
+            old = Path(self._found[key])
+            new = old.with_suffix(".p12") if old.suffix != ".p12" else old.with_suffix(".pkcs12")
+            command = f"-srckeystore {shlex.quote(str(old))} -destkeystore {shlex.quote(str(new))}"
+            advice = f"convert it, and name the new file: keytool -importkeystore {command} -deststoretype PKCS12"
+            raise self._refusal(key, f"kraft reads PEM and PKCS12, not JKS; {advice}")
+        try:
+            private_key, own, others = pkcs12.load_key_and_certificates(
+                content, self._found.get(password_key, "").encode() or None
+            )
+        except ValueError:
+            raise self._refusal(key, f"it is neither PEM nor PKCS12, or {password_key} is wrong") from None
+        parts = [one.public_bytes(formats.Encoding.PEM) for one in (own, *others) if one is not None]
+        if private_key is not None and key_password is not None:
+            encryption = formats.BestAvailableEncryption(key_password)
+            parts.append(private_key.private_bytes(formats.Encoding.PEM, formats.PrivateFormat.PKCS8, encryption))
+        return b"".join(parts)
+
+    def _first_set(self, *keys: str) -> str | None:
+        return next((key for key in keys if self._found.get(key)), None)
+
+    def _content(self, key: str) -> bytes:
+        """That of the file which the setting names, or the setting's own PEM, whose lines Java's files join."""
+        value = self._found[key]
+        if not key.endswith(".location"):
+            return _with_lines(value).encode()
+        try:
+            return Path(value).read_bytes()
+        except OSError as error:
+            raise self._refusal(key, f"{value}: {error.strerror}") from None
+
+    def _refusal(self, key: str, reason: str) -> Failure:
+        return Failure(f"{self._path}: {key}: {reason}", ExitCode.USAGE)
+
+
+def _with_lines(pem: str) -> str:
+    """PEM with each boundary and each 64 characters on a line of their own."""
+    lines = []
+    for index, part in enumerate(pem.split("-----")):
+        text = "".join(part.split())
+        lines += [f"-----{part}-----"] if index % 2 else [text[at : at + 64] for at in range(0, len(text), 64)]
+    return "".join(f"{line}\n" for line in lines)

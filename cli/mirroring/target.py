@@ -1,0 +1,104 @@
+"""The cluster that the mirror writes to: clients for its partitions, by their leader, and for all other requests.
+
+The HTTP client blocks, so requests run in threads. Each is one attempt, and its caller repeats it: a partition that
+waits for a leader, or a node that is down, takes no client from the partitions of other nodes.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from typing import Any, Final, TypeVar
+
+from cli.client.bootstrap import Server
+from cli.client.cluster_partitions import endpoint_text, list_brokers
+from cli.client.http_client import HttpClient
+from cli.client.node_servers import add_nodes
+from cli.cluster import read_version
+from cli.copying.partition_routes import SingleAttempts
+from cli.terminal.invocation import Invocation
+
+CLIENTS: Final = 6
+"""For each leader, and for the other requests."""
+THREADS_MAX: Final = 128
+
+T = TypeVar("T")
+
+
+class _Lane:
+    """A few clients with the same first server, made when they are needed."""
+
+    def __init__(self, model: HttpClient, first: Server | None) -> None:
+        self._model = model
+        self._first = first
+        self._turns = asyncio.Semaphore(CLIENTS)
+        self._idle: list[HttpClient] = []
+
+    @contextlib.asynccontextmanager
+    async def client(self) -> AsyncIterator[HttpClient]:
+        async with self._turns:
+            client = self._idle.pop() if self._idle else self._new_client()
+            try:
+                yield client
+            except Exception:
+                self._idle.append(client)
+                raise
+            self._idle.append(client)  # not after a cancellation: its thread may still use it
+
+    def _new_client(self) -> HttpClient:
+        client = self._model.another()
+        client.servers.sort(key=lambda server: server != self._first)
+        return client
+
+
+class Target:
+    """Methods that ask the cluster raise Failure."""
+
+    def __init__(self, invocation: Invocation) -> None:
+        """Asks the cluster for its nodes, which take over if those that the operator gave go away."""
+        self._model = model = HttpClient.of(invocation)
+        brokers = list_brokers(model)
+        given = {endpoint_text(server._asdict()): server for server in model.servers}
+        self._given = {broker["broker_id"]: given.get(endpoint_text(broker["http"])) for broker in brokers}
+        self.metadata_version: int = (read_version(model) or {"version": 0})["version"]
+        add_nodes(invocation, model, brokers)
+        model.close()
+        self._lanes: dict[int | None, _Lane] = {}
+        self._others = _Lane(model, None)
+
+    def lane(self, leader_id: int | None) -> _Lane:
+        """Its requests go to the leader itself if the operator has given its address; any other node forwards them."""
+        if leader_id not in self._lanes:
+            self._lanes[leader_id] = _Lane(self._model, self._given.get(leader_id))
+        return self._lanes[leader_id]
+
+    async def call(self, work: Callable[[HttpClient], T]) -> T:
+        async with self._others.client() as client:
+            return await asyncio.to_thread(work, client)
+
+    async def get_list(self, path: str) -> list[Any]:
+        return await self.call(lambda client: client.get_list(path))
+
+    async def send(self, method: str, path: str, document: object) -> Any:
+        """For a request that does no harm if it arrives twice."""
+        return await self.call(lambda client: client.send(method, path, document, repeatable=True, retry=False))
+
+
+class TargetPartition:
+    """A `Destination`."""
+
+    def __init__(self, target: Target, topic_name: str, topic_id: str, partition: int, leader_id: int | None) -> None:
+        self.leader_id = leader_id
+        self._target = target
+        self._topic_name = topic_name
+        self._topic_id = topic_id
+        self._partition = partition
+
+    @contextlib.asynccontextmanager
+    async def turn(self) -> AsyncIterator[SingleAttempts]:
+        async with self._target.lane(self.leader_id).client() as client:
+            routes = SingleAttempts(
+                client, topic_name=self._topic_name, topic_id=self._topic_id, partition=self._partition
+            )
+            yield routes
+            if routes.leader_id is not None:
+                self.leader_id = routes.leader_id

@@ -1,0 +1,250 @@
+"""Keeps a mirror here of each selected topic of the source: creates it, adds partitions, and follows its settings.
+
+A topic here is a mirror of a topic there if its `mirror.source` names that cluster and that topic's id. Every other
+topic here is left alone, and none is ever deleted. A promoted topic gets nothing more (M2).
+"""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from broker.steps import runs
+from cli.client.cluster_partitions import Row, list_brokers, list_partitions, topic_path
+from cli.client.http_client import CLUSTER, RequestFailure
+from cli.copying.checkpoint_texts import names_text
+from cli.mirroring.followed_settings import FollowedSettings, followed_settings
+from cli.mirroring.mirror_source import mirror_source_text, mirrored_cluster_id
+from cli.mirroring.source import Source, SourceTopic, refusal
+from cli.mirroring.target import Target
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.rendering import count
+from metadata.topic_configs import MIRROR_SOURCE
+from wire.identifiers import uuid_to_text
+from wire.messages import ApiKey, config_resources
+from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+
+SETTINGS_AT_ONCE: Final = 200
+"""Topics in a request for settings. A round sends one for the topics that it knows, which take turns."""
+_UNMARKED_INTERNAL: Final = frozenset({"__remote_log_metadata"})
+_EXISTING: Final = "Left alone, since they exist here and are no mirrors of the source's"
+
+
+@dataclass(kw_only=True)
+class MirroredTopic:
+    source: SourceTopic
+    topic_id: str
+    """Here."""
+    partitions_count: int = 0
+    """Those that have a feed."""
+    settings: dict[str, str] | None = None
+    """As this command has set them last."""
+    settings_round: int = 0
+
+
+class Feeds(Protocol):
+    def start_feed(self, topic: MirroredTopic, row: Row) -> None:
+        """`row`: the partition here."""
+
+    def end_feeds(self, topic: MirroredTopic) -> None: ...
+
+
+@dataclass(kw_only=True)
+class TopicFollower:
+    source: Source
+    target: Target
+    troubles: Troubles
+    feeds: Feeds
+    is_selected: Callable[[str], object]
+    replication_factor: int | None
+    mirrored: dict[str, MirroredTopic] = field(default_factory=dict)
+    _rounds: "itertools.count[int]" = field(default_factory=lambda: itertools.count(1))
+    _troubled: set[str] = field(default_factory=set)
+    _named: set[tuple[str, str]] = field(default_factory=set)
+    """The topics of each notice, by its text."""
+
+    def selected(self) -> dict[str, SourceTopic]:
+        return {
+            name: topic
+            for name, topic in sorted(self.source.topics.items())
+            if not topic.is_internal and name not in _UNMARKED_INTERNAL and self.is_selected(name)
+        }
+
+    def mirror_source_of(self, topic: SourceTopic) -> str:
+        return mirror_source_text(self.source.cluster_id, uuid_to_text(topic.topic_id))
+
+    async def follow(self, wanted: Mapping[str, SourceTopic]) -> bool:
+        """Mirror these topics; returns whether a topic has failed for a reason that may pass. Raises Failure."""
+        here = {row["topic_name"]: row for row in await self.target.get_list(f"{CLUSTER}/topics")}
+        self._forget_ended(wanted, here)
+        failures: dict[str, Failure] = {}
+        topics = self._to_follow(wanted, here, failures)
+        settings = await self._read_settings(self._due_for_settings(topics))
+        self._name_left_out(settings)
+        new = [topic for topic in topics if topic.name not in here]
+        brokers_count = len(await self.target.call(list_brokers)) if new and self.replication_factor is None else None
+        if fewer := [one.name for one in new if brokers_count is not None and brokers_count < one.replication_factor]:
+            self._name(
+                f"Fewer replicas than at the source, as this cluster has {count(brokers_count or 0, 'broker')}", fewer
+            )
+
+        async def follow(topic: SourceTopic) -> None:
+            factor = self.replication_factor or min(topic.replication_factor, brokers_count or 1)
+            is_growing = brokers_count == 1 and topic.replication_factor > 1  # a single node's default lets topics grow
+            try:
+                await self._follow(
+                    topic, here.get(topic.name), settings.get(topic.name), None if is_growing else factor
+                )
+            except Failure as failure:
+                failures[topic.name] = failure
+
+        await asyncio.gather(*(follow(one) for one in topics if one.name in settings or self._lacks_feeds(one)))
+        for name in self._troubled - failures.keys():
+            self.troubles.clear(f"topic {name}", goes_on=name in self.mirrored)
+        for name, failure in sorted(failures.items()):
+            self.troubles.note(f"topic {name}", failure)
+        self._troubled = set(failures)
+        return any(self.troubles.may_pass(f"topic {name}") for name in failures)
+
+    def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row]) -> None:
+        """End the mirrors that were promoted or deleted, here or at the source."""
+        promoted = []
+        for name, mirrored in list(self.mirrored.items()):
+            row, there = here.get(name), wanted.get(name)
+            is_here = row is not None and row["topic_id"] == mirrored.topic_id
+            if is_here and "mirror_source" not in here[name]:
+                promoted.append(name)
+            elif is_here and there is not None and there.topic_id == mirrored.source.topic_id:
+                mirrored.source = there
+                continue
+            self.feeds.end_feeds(self.mirrored.pop(name))
+        self._name("Promoted, and not mirrored any more", promoted)
+        self._named.update((_EXISTING, name) for name in promoted)
+        self._name(
+            "Deleted at the source or hidden from its user, and kept here until `kraft mirror promote --force`",
+            [
+                name
+                for name, row in here.items()
+                if name not in self.source.topics
+                and mirrored_cluster_id(row.get("mirror_source", "")) == self.source.cluster_id
+                and self.is_selected(name)
+            ],
+        )
+
+    def _to_follow(
+        self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row], failures: dict[str, Failure]
+    ) -> list[SourceTopic]:
+        topics, existing = [], []
+        for name, topic in wanted.items():
+            mirror_source = here[name].get("mirror_source", "") if name in here else None
+            if mirror_source is None or name in self.mirrored or mirror_source == self.mirror_source_of(topic):
+                topics.append(topic)
+            elif mirrored_cluster_id(mirror_source) == self.source.cluster_id:
+                failures[name] = Failure(
+                    "the source has deleted it and created it again. Nothing was deleted here: delete it here to "
+                    "mirror the new one, or keep it with `kraft mirror promote --force`"
+                )
+            else:
+                existing.append(name)
+        self._name(_EXISTING, existing)
+        return topics
+
+    def _due_for_settings(self, topics: Sequence[SourceTopic]) -> list[str]:
+        known = [self.mirrored[topic.name] for topic in topics if topic.name in self.mirrored]
+        known.sort(key=lambda one: (one.source.name not in self._troubled, one.settings_round))
+        round_number = next(self._rounds)
+        for one in known[:SETTINGS_AT_ONCE]:
+            one.settings_round = round_number
+        new = [topic.name for topic in topics if topic.name not in self.mirrored]
+        return new + [one.source.name for one in known[:SETTINGS_AT_ONCE]]
+
+    async def _read_settings(self, names: Sequence[str]) -> dict[str, FollowedSettings | Failure]:
+        found: dict[str, FollowedSettings | Failure] = {}
+        for some in runs(names, SETTINGS_AT_ONCE):
+            resources = [DescribeConfigsResource(config_resources.TOPIC, name, None) for name in some]
+            answer = await self.source.ask_any(ApiKey.DESCRIBE_CONFIGS, DescribeConfigsRequest(resources))
+            for one in answer.results:
+                needs = "DescribeConfigs on the topic"
+                found[one.resource_name] = (
+                    refusal(one.error_code, needs=needs) if one.error_code else followed_settings(one.configs)
+                )
+        return found
+
+    def _name_left_out(self, settings: Mapping[str, FollowedSettings | Failure]) -> None:
+        by_key: dict[str, list[str]] = {}
+        for name, found in settings.items():
+            for key in () if isinstance(found, Failure) else found.left_out:
+                by_key.setdefault(key, []).append(name)
+        for key, names in sorted(by_key.items()):
+            self._name(f"The setting {key} is not copied", names)
+
+    def _name(self, text: str, names: Sequence[str]) -> None:
+        """Print a notice about the topics that have not had it yet."""
+        if new := [name for name in names if (text, name) not in self._named]:
+            self._named.update((text, name) for name in new)
+            self.troubles.notice_once(f"{text}: {names_text(new)}.")
+
+    def _lacks_feeds(self, topic: SourceTopic) -> bool:
+        return topic.name in self.mirrored and self.mirrored[topic.name].partitions_count < len(topic.leaders)
+
+    async def _follow(
+        self,
+        topic: SourceTopic,
+        row: Row | None,
+        settings: FollowedSettings | Failure | None,
+        replication_factor: int | None,
+    ) -> None:
+        """Settings come before records: the defaults here could delete them."""
+        if isinstance(settings, Failure):
+            raise settings
+        mirrored = self.mirrored.get(topic.name)
+        if row is None:
+            assert settings is not None, "they are read for each topic that is not mirrored"
+            row = await self._create(topic, settings.values, replication_factor)
+            mirrored = MirroredTopic(source=topic, topic_id=row["topic_id"], settings=settings.values)
+        mirrored = mirrored or MirroredTopic(source=topic, topic_id=row["topic_id"])
+        if settings is not None and settings.values != mirrored.settings:
+            changes: list[Row] = [{"name": key, "value": value} for key, value in settings.values.items()]
+            changes += [
+                {"name": key, "operation": "DELETE"} for key in mirrored.settings or () if key not in settings.values
+            ]
+            await self.target.send("POST", f"{topic_path(topic.name)}/configs:alter", {"data": changes})
+            mirrored.settings = settings.values
+        if row["partitions_count"] < len(topic.leaders):
+            await self._change(topic, "PATCH", topic_path(topic.name), {"partitions_count": len(topic.leaders)})
+        if mirrored.partitions_count < len(topic.leaders):
+            partitions = await self.target.call(lambda client: list_partitions(client, topic=topic.name))
+            if len(partitions) < len(topic.leaders):
+                raise Failure("the node that was asked does not know its new partitions yet", ExitCode.UNAVAILABLE)
+            self.mirrored[topic.name] = mirrored
+            for partition in partitions[mirrored.partitions_count : len(topic.leaders)]:
+                self.feeds.start_feed(mirrored, partition)
+            mirrored.partitions_count = len(topic.leaders)
+
+    async def _create(self, topic: SourceTopic, settings: Mapping[str, str], replication_factor: int | None) -> Row:
+        configs = {**settings, MIRROR_SOURCE: self.mirror_source_of(topic)}
+        creation = {
+            "topic_name": topic.name,
+            "partitions_count": len(topic.leaders),
+            "replication_factor": replication_factor,
+            "configs": [{"name": key, "value": value} for key, value in configs.items()],
+        }
+        return await self._change(topic, "POST", f"{CLUSTER}/topics", creation)
+
+    async def _change(self, topic: SourceTopic, method: str, path: str, document: Row) -> Row:
+        """Create or grow the topic. A refusal does not count if a repeat or another mirror has done the same."""
+        try:
+            row: Row = await self.target.send(method, path, document)
+        except RequestFailure as refused:
+            if refused.status != 400:
+                raise
+            try:
+                row = await self.target.call(lambda client: client.get(topic_path(topic.name)))
+            except RequestFailure:
+                hint = "; -r sets it" if "replication" in refused.message.lower() else ""
+                raise Failure(f"it can't be created here: {refused.message}{hint}") from None
+            if row.get("mirror_source") != self.mirror_source_of(topic) or row["partitions_count"] < len(topic.leaders):
+                raise
+        return row

@@ -1,0 +1,76 @@
+"""What keeps parts of a mirror from going on. Each is printed once, and those with the same cause together.
+
+A failure that may pass (exit code 5: an election, a lost connection) is printed only when it has lasted.
+"""
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from cli.copying.checkpoint_texts import names_text
+from cli.terminal.failure import ExitCode, Failure
+
+QUIET_S: Final = 3.0
+
+
+@dataclass(slots=True)
+class _Trouble:
+    cause: str
+    may_pass: bool
+    since_s: float
+    is_shown: bool = False
+
+
+class Troubles:
+    """A subject is a partition, a topic, a group and so on; `side` separates two troubles of one subject."""
+
+    def __init__(self, warn: Callable[[str], None], notice: Callable[[str], None]) -> None:
+        self._warn = warn
+        self._notice = notice
+        self._troubles: dict[tuple[str, str], _Trouble] = {}
+        self._ended: list[str] = []
+        self._said: set[str] = set()
+
+    def note(self, subject: str, failure: Failure, *, side: str = "") -> None:
+        may_pass, known = failure.exit_code is ExitCode.UNAVAILABLE, self._troubles.get((subject, side))
+        if known is None or known.may_pass != may_pass or (not may_pass and known.cause != failure.message):
+            self._troubles[subject, side] = _Trouble(failure.message, may_pass, time.monotonic())
+        else:
+            known.cause = failure.message
+
+    def clear(self, subject: str, *, side: str = "", goes_on: bool = True) -> None:
+        trouble = self._troubles.pop((subject, side), None)
+        if trouble is not None and trouble.is_shown and goes_on:
+            self._ended.append(subject)
+
+    def needs_operator(self, subject: str, *, side: str = "") -> bool:
+        """Whether the subject has a trouble that waiting does not mend."""
+        return (trouble := self._troubles.get((subject, side))) is not None and not trouble.may_pass
+
+    def may_pass(self, subject: str, *, side: str = "") -> bool:
+        return (trouble := self._troubles.get((subject, side))) is not None and trouble.may_pass
+
+    def notice_once(self, text: str) -> None:
+        if text not in self._said:
+            self._said.add(text)
+            self._notice(text)
+
+    def show(self, *, is_last: bool = False) -> None:
+        """Print what is new; `is_last`: also what has not lasted yet."""
+        by_cause: dict[str, list[str]] = {}
+        now_s = time.monotonic()
+        for (subject, _), trouble in self._troubles.items():
+            if not trouble.is_shown and (is_last or not trouble.may_pass or now_s - trouble.since_s >= QUIET_S):
+                trouble.is_shown = True
+                by_cause.setdefault(trouble.cause, []).append(subject)
+        for cause, subjects in by_cause.items():
+            self._warn(f"{names_text(subjects)}: {cause}")
+        if self._ended:
+            self._notice(f"Going on: {names_text(list(dict.fromkeys(self._ended)))}.")
+            self._ended.clear()
+
+    @property
+    def shown(self) -> dict[str, str]:
+        """The causes that were printed and still hold, by subject."""
+        return {subject: trouble.cause for (subject, _), trouble in self._troubles.items() if trouble.is_shown}
