@@ -81,6 +81,18 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     assert "invoices" not in [one["topic_name"] for one in ask(cluster, "GET", "/topics")["data"]]
 
 
+async def test_a_mirror_is_marked_until_it_is_promoted(tab, cluster):
+    for name, source in (("copy-mirrored", f"old-kafka:{'A' * 22}"), ("copy-restored", f"c:{'A' * 22}:checkpoint:1:2")):
+        ask(cluster, "POST", "/topics", {"topic_name": name, "configs": [{"name": "mirror.source", "value": source}]})
+    await tab.goto(address(cluster, "/console/topics?search=copy-"))
+    await expect(tab.get_by_role("grid", name="Topics").locator(".badge")).to_have_text(["mirror", "being restored"])
+    await tab.get_by_role("link", name="copy-mirrored").click()
+    said = tab.get_by_text("A mirror of cluster old-kafka, read-only until kraft mirror promote.")
+    await expect(said).to_be_visible()
+    ask(cluster, "DELETE", "/topics/copy-mirrored/configs/mirror.source")
+    await expect(said).to_be_hidden(timeout=30_000)
+
+
 async def test_a_rate_that_is_not_known_is_no_zero(tab, cluster):
     async def with_a_silent_leader(route):
         answer = await (await route.fetch()).json()

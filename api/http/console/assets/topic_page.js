@@ -7,7 +7,7 @@ import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
-import { announce } from "./notices.js";
+import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTopicSettings } from "./settings.js";
 import { createStore } from "./store.js";
@@ -15,6 +15,7 @@ import { deleteTopic, emptyTopic } from "./topic_changes.js";
 import { createConsumersTab } from "./topic_consumers.js";
 import { createMessagesTab } from "./topic_messages.js";
 import { createPartitionsTab, troubleBadge } from "./topic_partitions.js";
+import { copyBadge, mirroredCluster } from "./topics.js";
 
 const PARTITIONS_MS = 5000;
 const LOOKS_KEPT = 7;
@@ -28,20 +29,24 @@ const TABS = new Map([
 export function openTopic(root, route, topic) {
   const problem = element("div");
   const trouble = element("span");
+  const readOnly = element("div");
   const figures = element("div", { class: "is-small" });
   const place = element("div", { class: "tab" });
   const partitions = { ...createStore(null), reload: () => loading.now() };
   let looks = []; // {at, written}
   let tab = null;
+  let shownSource; // the notice stays while it holds, so that its command can be copied
 
   async function load(signal) {
-    const { data } = await call("listKafkaPartitions", { topic }, { signal });
+    const [{ data }, about] = await Promise.all(["listKafkaPartitions", "getKafkaTopic"].map((name) => call(name, { topic }, { signal })));
     const isKnown = data.every((one) => one.high_watermark !== null);
     const sum = (name) => data.reduce((all, one) => all + (one[name] ?? 0), 0);
     const now = isKnown ? { at: performance.now(), written: sum("high_watermark") } : null;
     const [first] = (looks = now ? [...looks, now].slice(-LOOKS_KEPT) : []);
     const perSecond = looks.length > 1 ? Math.max(0, ((now.written - first.written) * 1000) / (now.at - first.at)) : null;
-    show(trouble, troubleBadge(data));
+    show(trouble, copyBadge(about), about.mirror_source && " ", troubleBadge(data));
+    if (about.mirror_source !== shownSource) show(readOnly, about.mirror_source && readOnlyNotice(about));
+    shownSource = about.mirror_source;
     showFigures(data, isKnown ? now.written - sum("log_start_offset") : null, isKnown ? sum("size_bytes") : null, perSecond);
     partitions.set(data);
   }
@@ -72,13 +77,20 @@ export function openTopic(root, route, topic) {
   const links = [...TABS].map(([name, [text]]) => [name, text, topicAddress(topic, name)]);
   route.setTitle(topic);
   showFigures();
-  show(root, head, problem, element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures), place);
+  show(root, head, problem, readOnly, element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures), place);
   const loading = keepLoaded(problem, load, PARTITIONS_MS);
   showTab(chosen);
   return () => {
     loading.end();
     tab.end();
   };
+}
+
+function readOnlyNotice(about) {
+  const cluster = mirroredCluster(about);
+  const code = (text) => element("code", {}, text);
+  const text = cluster === undefined ? ["Read-only until ", code("kraft restore"), " has run to its end."] : ["A mirror of cluster ", code(cluster), ", read-only until ", code("kraft mirror promote"), "."];
+  return notice("warning", element("span", {}, text));
 }
 
 function createSettingsTab({ topic, route, partitions }) {

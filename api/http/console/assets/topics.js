@@ -55,7 +55,7 @@ function openList(root, route) {
 
   async function loadSummaries(signal) {
     const { data } = await call("listKraftTopicSummaries", {}, { signal });
-    topics = new Map(data.map((topic) => [topic.topic_name, Object.assign(topics.get(topic.topic_name) ?? {}, topic)]));
+    topics = new Map(data.map((topic) => [topic.topic_name, Object.assign(topics.get(topic.topic_name) ?? {}, { mirror_source: null }, topic)]));
     showRows();
   }
 
@@ -81,9 +81,19 @@ function nameCell(topic) {
     element("a", { href: topicAddress(topic.topic_name) }, topic.topic_name),
     " ",
     topic.is_internal && badge("internal"),
+    copyBadge(topic),
     topic.leaderless_partitions_count > 0 && badge(`${count(topic.leaderless_partitions_count)} without a leader`, "bad"),
     topic.leaderless_partitions_count === 0 && topic.under_replicated_partitions_count > 0 && badge(`${count(topic.under_replicated_partitions_count)} under-replicated`, "warning"),
   ];
+}
+
+/** The id of the cluster that a topic mirrors; none for any other topic, also one that is being restored. */
+export function mirroredCluster({ mirror_source }) {
+  return /^(.*):[\w-]{22}$/s.exec(mirror_source ?? "")?.[1];
+}
+
+export function copyBadge(topic) {
+  return Boolean(topic.mirror_source) && badge(mirroredCluster(topic) === undefined ? "being restored" : "mirror", "warning");
 }
 
 /** How long records stay, as `kraft` settings say it. */
