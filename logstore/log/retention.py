@@ -125,7 +125,10 @@ def _delete_segments(log: LogState, segments: list[Segment]) -> None:
 
 
 def delete_records_before(log: LogState, offset: int) -> None:
-    """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark."""
+    """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark.
+
+    The quorum has the start of a tiered log, so that one is freed even if no byte is left for the checkpoint.
+    """
     if offset > log.high_watermark:
         raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.high_watermark)
     if offset <= log.log_start_offset:
@@ -138,7 +141,7 @@ def delete_records_before(log: LogState, offset: int) -> None:
         keep_producer_snapshot(log, kept.base_offset)
     old_start_offset, log.log_start_offset = log.log_start_offset, offset
     try:
-        log.disk.write_checkpoints(must_succeed=True)
+        log.disk.write_checkpoints(must_succeed=not log.config.is_tiered)
     except (RefusedError, OSError):
         log.log_start_offset = old_start_offset
         raise

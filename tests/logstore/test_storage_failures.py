@@ -93,6 +93,21 @@ def test_retention_frees_a_full_disk_although_no_checkpoint_can_be_written():
     assert not owner.directory.is_offline
 
 
+def test_a_tiered_log_is_freed_on_a_disk_without_a_free_byte():
+    storage = SimulatedStorage()
+    config = LogConfig(segment_bytes=200, remote_storage_enable=True)
+    owner = Owner(storage, reserved_bytes=0).open(config)
+    log = owner.log(config=config)
+    for index in range(10):
+        append(log, [b"%d" % index + bytes(80)])
+    owner.settle()
+    log.advance_high_watermark(10)
+    leave_free(storage, 0)
+    log.delete_records_before(8)
+    owner.settle()
+    assert (8, True) == (log.log_start_offset, storage.free_bytes("") > 0)
+
+
 def test_below_the_reserve_writes_are_refused_and_reads_go_on():
     storage, _, log = a_log_with_ten_records(reserved_bytes=1 << 20)
     storage.capacity_bytes = storage.capacity_bytes - storage.free_bytes("") + (1 << 20) - 1
