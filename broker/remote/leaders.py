@@ -200,7 +200,7 @@ class Leaders:
                 change = starts.next_start(
                     led,
                     context.machine.clock.wall_ms(),
-                    may_free=self._ownership.is_owner and not unseen,
+                    may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.stored),
                     is_retention_due=is_full or led in unchecked,
                     is_full=is_full,
                 )

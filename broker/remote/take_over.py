@@ -17,10 +17,10 @@ from broker.remote.checkpoints import announce, publish
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
 from broker.remote.ownership import Ownership
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.image import EPOCH_STEP
+from metadata.image import EPOCH_STEP, Topic
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import UNKNOWN_NEWEST_MS, CheckpointToken, StoredPartition
-from metadata.remote.topic_rules import STORAGE_ENABLE, is_stored
+from metadata.remote.topic_rules import CLEANUP_POLICY, STORAGE_ENABLE, is_stored
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
 from metadata.topic_configs import in_force
 from wire.errors import RefusedError
@@ -28,6 +28,7 @@ from wire.errors import RefusedError
 PRODUCER_ID_STEP: Final = 2**32
 """Producers of the former cluster may still run, also those that got their id after the checkpoint."""
 TOPICS_AT_ONCE: Final = 8
+RETENTION_LIMITS: Final = ("retention.ms", "retention.bytes")
 
 
 class TopicChoices(NamedTuple):
@@ -50,7 +51,10 @@ class TakeOver:
         await ownership.look()
         url, newest = ownership.store.url, ownership.token
         if ownership.is_owner:
-            raise StoreConflictError(f"this cluster owns {url} already; to copy from it, leave out --take-over")
+            raise StoreConflictError(
+                f"this cluster owns {url} already: to copy from it, leave out --take-over. If a take-over has left a "
+                "topic read-only, delete its setting mirror.source"
+            )
         if newest is not None and newest.number > self._token.number:
             raise StoreConflictError(
                 f"{url} has a newer checkpoint, {newest.number}: stop the cluster that writes to it, and run this again"
@@ -86,9 +90,8 @@ class TakeOver:
         """The manifests come before the partitions, so that no leader ever serves one of them as empty."""
         context, topic = self._context, self._context.image.topics.get(copy.topic_id)
         admin = context.host.admin
-        if topic is not None and not is_stored(topic.configs):
-            enable = AlterConfigsRequest(name=topic.name, changes=(ConfigChange(name=STORAGE_ENABLE, value="true"),))
-            await admin(enable, timeout_s=COMMIT_TIMEOUT_S)
+        if topic is not None and (changes := self._missed_settings(topic, copy, choices)):
+            await admin(AlterConfigsRequest(name=topic.name, changes=changes), timeout_s=COMMIT_TIMEOUT_S)
         known_count = 0 if topic is None else len(topic.partitions)
         for some in steps.runs(enumerate(copy.partitions), MAX_CHANGES_PER_COMMAND):
             partitions = {at: _as_stored(copy, at, one, has_log=at < known_count) for at, one in some}
@@ -101,6 +104,16 @@ class TakeOver:
         elif known_count < len(copy.partitions):
             more = CreatePartitionsRequest(name=topic.name, partitions_count=len(copy.partitions))
             await admin(more, timeout_s=COMMIT_TIMEOUT_S)
+
+    def _missed_settings(self, topic: Topic, copy: TopicCopy, choices: TopicChoices) -> tuple[ConfigChange, ...]:
+        """What older metadata must take from the checkpoint, so that it deletes no record that the store keeps."""
+        missed = {} if is_stored(topic.configs) else {STORAGE_ENABLE: "true"}
+        for key, kept in copy.retention.items():
+            own = in_force(key, topic.configs, self._context.reconciler.topic_defaults)
+            is_longer = key in RETENTION_LIMITS and int(own) >= 0 and not 0 <= int(kept) <= int(own)
+            if is_longer or (key == CLEANUP_POLICY and kept != own):
+                missed[key] = choices.configs.get(key, kept)
+        return tuple(ConfigChange(name=key, value=value) for key, value in missed.items())
 
     async def _create(self, copy: TopicCopy, choices: TopicChoices, *, validate_only: bool) -> None:
         defaults = self._context.reconciler.topic_defaults

@@ -85,7 +85,7 @@ def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
     if not continues(log, stored.end_offset, stored.last_leader_epoch):
         return True
     is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
-    return log.config.compacts and (is_passed or stored.size_bytes > 2 * log.size_bytes)
+    return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
 
 
 def _has_expired(led: LedPartition, entry: Entry, stored_bytes: int, now_ms: int) -> bool:
@@ -153,7 +153,7 @@ class Uploads:
             end_offset=draft.end_offset,
             last_leader_epoch=draft.last_leader_epoch,
             size_bytes=draft.size_bytes,
-            is_fresh_copy=is_fresh,
+            is_fresh_copy=is_fresh and not log.config.is_tiered,  # whose start stays: a trim may have moved it
         )
 
     async def _first_draft(

@@ -2,6 +2,7 @@
 
 Uncompacted topics keep their ids, and their records stay in the store; the others are copied as in any restore. The
 cluster becomes the owner last, so until then nothing in the store has changed, and the same command goes on.
+The copied topics stay read-only until then: that proves to a later run that they are copies.
 """
 
 import time
@@ -17,7 +18,7 @@ from cli.copying.checkpoint_choice import check_files
 from cli.copying.checkpoint_texts import lines_text, names_text, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.store_checkpoint import write_checkpoint
-from cli.copying.topic_restore import TopicChoices, TopicRestore
+from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -37,21 +38,21 @@ async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, ch
     adoption = newest | {"replication_factor": choices.replication_factor, "configs": choices.configs}
     _send(client, "adopt", adoption | {"validate_only": True})
     _check_expiry(checkpoint, choices, present_ids)
+    _check_compacted(client, checkpoint, present_ids)
     copied = keep_topics(checkpoint, lambda one: not is_adoptable(one) and one.topic_id not in present_ids)
     await check_files(store, copied, reads_objects=False)
-    topics = TopicRestore(client, store, copied, choices, may_be_complete=True)
+    topics = TopicRestore(client, store, copied, choices)
     await topics.check()
     groups = _without_present_offsets(checkpoint, present)
     _confirm(client, store, groups)
     await state_restore.restore_access(client, checkpoint.access, present.access)
     await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     _send(client, "adopt", adoption)
-    if not topics.is_opening:
-        await topics.write_records()
+    await topics.write_records()
     problems = await state_restore.restore_groups(client, groups)
     state_restore.restore_quotas(client, checkpoint.access, present.access)
-    topics.open()
     _send(client, "take-over", newest)
+    topics.open()
     try:
         write_checkpoint(client)
     except Failure as failure:
@@ -90,6 +91,24 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
             "with -c retention.ms=-1 or another time, or let them go with --allow-expiry"
         )
         raise Failure(lines_text(heading, expired), ExitCode.CONFLICT)
+
+
+def _check_compacted(client: HttpClient, checkpoint: Checkpoint, present_ids: set[Any]) -> None:
+    """The log of a compacted topic replaces its copy in the store, so it must not be the older one."""
+    older = [
+        topic.name
+        for topic in checkpoint.topics
+        if topic.has_records
+        and not is_adoptable(topic)
+        and topic.topic_id in present_ids
+        and any(end_of(client, topic.name, at) < copy.end_offset for at, copy in enumerate(topic.partitions))
+    ]
+    if older:
+        heading = (
+            "the store has newer records of these compacted topics than this cluster, and nothing was changed: delete "
+            "the topics here, then they are copied from the store"
+        )
+        raise Failure(lines_text(heading, older), ExitCode.CONFLICT)
 
 
 def _age_ms(checkpoint: Checkpoint) -> int:

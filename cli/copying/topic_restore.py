@@ -50,20 +50,20 @@ class _Topic:
     is_open: bool = False
 
 
+def end_of(client: HttpClient, name: str, partition: int) -> int:
+    """The next offset of a partition; -1 if there is no such partition."""
+    try:
+        return int(client.get(f"{topic_path(name)}/partitions/{partition}/offset")["latest_offset"])
+    except RequestFailure as failure:
+        if failure.status == 404:
+            return -1
+        raise
+
+
 class TopicRestore:
     """Call `check`, `write_records` and `open`, in this order."""
 
-    def __init__(
-        self,
-        client: HttpClient,
-        store: Store,
-        checkpoint: Checkpoint,
-        choices: TopicChoices,
-        *,
-        may_be_complete: bool = False,
-    ) -> None:
-        """`may_be_complete`: a further step follows `open`, so an earlier run may have opened all topics."""
-        self._may_be_complete = may_be_complete
+    def __init__(self, client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> None:
         self._client = client
         self._store = store
         self._checkpoint = checkpoint
@@ -137,25 +137,13 @@ class TopicRestore:
     def _were_opened(self, others: Sequence[_Topic]) -> bool:
         """Whether a run was cut short in `open`, which goes in order and begins when all records are written."""
         topics = self._topics
-        if (
-            (len(others) == len(topics) and not self._may_be_complete)
-            or others != topics[: len(others)]
-            or any(one.topic_id is None for one in topics)
-        ):
+        if len(others) == len(topics) or others != topics[: len(others)] or any(one.topic_id is None for one in topics):
             return False
         return all(
-            self._end_of(topic, index) >= copy.end_offset
+            end_of(self._client, topic.name, index) >= copy.end_offset
             for topic in topics
             for index, copy in enumerate(topic.copy.partitions)
         )
-
-    def _end_of(self, topic: _Topic, partition: int) -> int:
-        try:
-            return int(self._client.get(f"{topic_path(topic.name)}/partitions/{partition}/offset")["latest_offset"])
-        except RequestFailure as failure:
-            if failure.status == 404:
-                return -1
-            raise
 
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
         try:

@@ -23,8 +23,18 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
     _check(topic.name, topic.configs, configs, context)
     defaults = context.topic_defaults
     becomes_compacted = is_compacted(configs, defaults) and not is_compacted(topic.configs, defaults)
-    if becomes_compacted and is_stored(configs) and context.image.remote.is_freed(topic.topic_id):
+    if not (becomes_compacted and is_stored(configs)):
+        return
+    remote = context.image.remote
+    if remote.is_freed(topic.topic_id):
         raise compaction_refusal(topic.name)
+    stored = (one for at, one in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records)
+    if blind := sorted({broker_id for one in stored for broker_id in one.replicas} - {*remote.seeing_brokers}):
+        raise RefusedError(
+            ErrorCode.INVALID_CONFIG,
+            f"topic {topic.name!r} can't become compacted until brokers {blind} have seen the store: only then is it "
+            "known whether the disks have all its records",
+        )
 
 
 def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], context: DecisionContext) -> None:

@@ -90,6 +90,15 @@ def test_settings_that_would_lose_records_are_refused(world, configs, message):
     assert ErrorCode.INVALID_CONFIG == refused.value.code
 
 
+def test_a_topic_becomes_compacted_only_when_all_its_brokers_have_seen_the_store(world):
+    world.upload(1, 10)
+    world.see(1)
+    with pytest.raises(RefusedError, match=r"until brokers \[2\] have seen"):
+        world.configure(cleanup_policy="compact")
+    world.see(2)
+    world.configure(cleanup_policy="compact")
+
+
 @pytest.mark.parametrize(
     ("has_store", "message"), [(False, "set remote.storage.url on all nodes"), (True, "kraft cluster upgrade")]
 )

@@ -199,3 +199,36 @@ async def test_r3_a_recovered_quorum_deletes_nothing_that_it_has_forgotten(site,
         await site.checkpoint()
     assert before == await site.read()
     assert objects <= files_in(folder).keys()
+
+
+async def test_an_applications_topic_is_not_taken_for_the_copy_of_a_compacted_one(tmp_path, folder, kraft):
+    async with stored_site(tmp_path / "lost", folder) as lost:
+        await lost.create("table", cleanup_policy="compact")
+        await lost.write(records(b"precious", key=b"a"), "table")
+        await lost.checkpoint()
+    async with stored_site(tmp_path / "new", folder) as site:
+        await site.create("table", cleanup_policy="compact")
+        await site.write(records(b"by an application", key=b"z"), "table")
+        assert "table exists already" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
+
+
+async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(site, tmp_path, folder, kraft):
+    directory, saved = site.cluster.directories[1], tmp_path / "saved"
+    await site.create(**TIERED)
+    await site.create("table", cleanup_policy="compact")
+    await site.write(records(b"old", key=b"a"), "table")
+    await site.checkpoint()
+    await site.cluster.members[1].stop()
+    shutil.copytree(directory, saved)
+    await site.start_again()
+    await site.configure(retention_ms="-1")
+    await site.write(records(b"new", key=b"b"), "table")
+    await site.checkpoint()
+    await site.cluster.members[1].stop()
+    shutil.rmtree(directory)
+    saved.rename(directory)
+    await site.start_again()
+    assert "newer records" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
+    await site.http("DELETE", "/topics/table")
+    await kraft(site, "restore", folder, "--take-over", "-y")
+    assert (2, "-1") == (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"])
