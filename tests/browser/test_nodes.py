@@ -122,3 +122,16 @@ async def test_users_log_in_and_see_which_right_they_lack(tab, closed):
     await expect(tab.get_by_role("alert")).to_contain_text("User:alice needs READ on topic 'secret'")
     await tab.get_by_role("button", name="Log out").click()
     await expect(tab.get_by_label("Password")).to_be_visible()
+
+
+async def test_the_store_is_shown_beside_the_disks(tab, cluster):
+    create(cluster, "archive", remote_storage_enable="true", local_retention_bytes="0")
+    write(cluster, "archive", {"key": text("stored"), "value": text("x" * 3000)})
+    cluster.kraft("backup")
+    await tab.goto(address(cluster, "archive"))
+    await expect(tab.locator(".tiles")).to_contain_text("On disk0 BStored3 KiBWaiting0 B", timeout=30_000)
+    await tab.reload()
+    await expect(rows(tab).first).to_contain_text("stored")
+    await tab.goto(address(cluster))
+    await expect(tab.locator(".tiles")).to_contain_text("Stored3 KiBCheckpoint age")
+    cluster.kraft("topic", "delete", "archive")

@@ -1,6 +1,7 @@
 // Figures of a resource at a glance, and lists that keep themselves up to date.
 
 import { element, show } from "./elements.js";
+import { bytes } from "./format.js";
 import { errorNotice } from "./notices.js";
 import { repeat } from "./store.js";
 
@@ -10,6 +11,12 @@ export function tiles(entries) {
     element("div", { title: hint }, element("dt", {}, label), element("dd", {}, value)),
   );
   return element("dl", { class: "tiles" }, made);
+}
+
+/** The size of records that are on the disks, in the store or in both: the larger one. `stored` is null without a store. */
+export function sizeCell(local, stored) {
+  if (local === null || !stored) return bytes(local);
+  return element("span", { title: `${bytes(local)} on the disks, ${bytes(stored)} in the store` }, bytes(Math.max(local, stored)));
 }
 
 /** A bar that is full to `share` (0 to 1), with a text beside it. */

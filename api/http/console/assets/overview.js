@@ -4,7 +4,7 @@ import { HOME, pageAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
-import { bytes, count, rate } from "./format.js";
+import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, health, verdictOf } from "./health.js";
 import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { errorNotice, notice } from "./notices.js";
@@ -30,6 +30,7 @@ export function open(root) {
     const state = health.get();
     if (!state || state.error) return show(figures);
     const alarm = (number, kind) => element("span", { class: number > 0 && `${kind}-text` }, count(number));
+    const store = state.remote_storage;
     const nodes = `${state.brokers_count - state.fenced_brokers.length} of ${state.brokers_count}`;
     show(
       figures,
@@ -41,6 +42,7 @@ export function open(root) {
         ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "They refuse writes with acks=all"],
         ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is down or behind"],
         ["Messages/s", rate(rates), "Written to all topics"],
+        ...(store ? [["Stored", bytes(store.size_bytes), `In the cluster's store; ${bytes(store.waiting_bytes)} wait for it`], ["Checkpoint age", duration(store.checkpoint_age_ms), "What a cluster that is lost whole would lose"]] : []),
       ]),
     );
   }

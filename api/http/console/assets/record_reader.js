@@ -23,7 +23,7 @@ export async function findPartitions(topic, only, signal) {
   const { data } = await call("listKafkaPartitions", { topic }, { signal });
   return data
     .filter((one) => only === null || one.partition_id === only)
-    .map((one) => ({ id: one.partition_id, start: one.log_start_offset, end: one.last_stable_offset ?? one.high_watermark, bytes: one.size_bytes }));
+    .map((one) => ({ id: one.partition_id, start: one.log_start_offset, end: one.last_stable_offset ?? one.high_watermark, bytes: Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) }));
 }
 
 /** How many records of a partition make up its part of a page: fewer if they are large, which takes the node longer. */

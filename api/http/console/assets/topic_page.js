@@ -52,13 +52,16 @@ export function openTopic(root, route, topic) {
   }
 
   function showFigures(data, offsets, size, perSecond) {
+    const isStored = data?.some((one) => one.remote);
+    const inStore = (name) => bytes(size === null ? null : data.reduce((all, one) => all + (one.remote?.[name] ?? 0), 0));
     show(
       figures,
       tiles([
         ["Partitions", count(data?.length)],
         ["Replicas", count(data?.[0]?.replica_ids.length)],
         ["Offsets", count(offsets), "From the first to the last record: compacted ones count"],
-        ["Size", bytes(size), "Without the copies of followers"],
+        [isStored ? "On disk" : "Size", bytes(size), "Without the copies of followers"],
+        ...(isStored ? [["Stored", inStore("size_bytes"), "In the cluster's store"], ["Waiting", inStore("waiting_bytes"), "Not in the store yet"]] : []),
         ["Messages/s", rate(perSecond), "Written in the last half minute"],
       ]),
     );

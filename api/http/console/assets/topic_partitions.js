@@ -3,7 +3,7 @@
 import { nodeAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { badge, element } from "./elements.js";
-import { keepLoadedIfAllowed } from "./figures.js";
+import { keepLoadedIfAllowed, sizeCell } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -23,7 +23,7 @@ export function createPartitionsTab({ topic, partitions }) {
       { title: "Replicas", cell: replicasCell, isWide: true, width: "130px", hint: "By node; those that are behind are marked" },
       { title: "First offset", cell: (one) => count(one.log_start_offset), isNumber: true, isWide: true, order: (one) => one.log_start_offset, width: "115px" },
       { title: "Next offset", cell: (one) => count(one.high_watermark), isNumber: true, order: (one) => one.high_watermark, width: "min(115px, 24vw)" },
-      { title: "Size", cell: (one) => bytes(one.size_bytes), isNumber: true, order: (one) => one.size_bytes, width: "100px", isWide: true },
+      { title: "Size", cell: (one) => sizeCell(one.size_bytes, one.remote?.size_bytes), isNumber: true, order: (one) => (one.remote?.size_bytes > one.size_bytes ? one.remote.size_bytes : one.size_bytes), width: "100px", isWide: true },
       { title: "", cell: trimButton, width: "min(80px, 19vw)", class: "end" },
     ],
   });

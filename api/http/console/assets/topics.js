@@ -2,7 +2,7 @@
 
 import { topicAddress } from "./addresses.js";
 import { badge, element, pageHead, searchBox, show } from "./elements.js";
-import { keepLoaded } from "./figures.js";
+import { keepLoaded, sizeCell } from "./figures.js";
 import { bytes, count, counted, duration, rate } from "./format.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -39,7 +39,7 @@ function openList(root, route) {
       { title: "Partitions", cell: (topic) => count(topic.partitions_count), isNumber: true, isWide: true, width: "90px", order: (topic) => topic.partitions_count },
       { title: "Replicas", cell: (topic) => count(topic.replication_factor), isNumber: true, isWide: true, width: "80px", order: (topic) => topic.replication_factor },
       { title: "Messages/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Written in the last half minute" },
-      { title: "Size", cell: (topic) => bytes(topic.size_bytes), isNumber: true, width: "100px", order: (topic) => topic.size_bytes, hint: "Without the copies of followers" },
+      { title: "Size", cell: (topic) => sizeCell(topic.size_bytes, topic.remote_size_bytes), isNumber: true, width: "100px", order: (topic) => (topic.remote_size_bytes > topic.size_bytes ? topic.remote_size_bytes : topic.size_bytes), hint: "Without the copies of followers" },
       { title: "Retention", cell: retentionText, isWide: true, width: "170px", order: (topic) => (topic.retention_ms === -1 ? Infinity : topic.retention_ms) },
     ],
   });
