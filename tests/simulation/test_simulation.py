@@ -55,7 +55,7 @@ QUICKLY_FOUND = (
     "a_successor_does_not_fence", "pending_offsets_visible", "partitions_move_unconfirmed",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
-    "delete_before_commit", "objects_without_aborts", "upload_to_the_high_watermark",
+    "delete_before_commit", "no_producer_snapshot", "objects_without_aborts", "upload_to_the_high_watermark",
     "aborts_outlast_their_markers", "later_aborts_are_not_copied",
     "mirrors_are_writable", "mirrors_copy_aborted_records", "mirrors_keep_producers",
     "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",

@@ -203,12 +203,16 @@ class StoreCheckers:
         def append_replicated(log: PartitionLog, buffer: Any, **how: Any) -> Any:
             checkers = self._watch.of(log.key)
             if log.config.is_tiered and checkers.deleted_to < log.log_start_offset == log.log_end_offset:
-                self.new_replicas += 1
-                unknown = self._leaders_producers(log) - log.known_producers().entries.keys()
-                self._require("S13", not unknown, f"{log} begins without the producers {sorted(unknown)}")
+                self.check_new_replica(log)
             return real(log, buffer, **how)
 
         return append_replicated
+
+    def check_new_replica(self, log: PartitionLog) -> None:
+        """Call it in the log's process."""
+        self.new_replicas += 1
+        unknown = self._leaders_producers(log) - log.known_producers().entries.keys()
+        self._require("S13", not unknown, f"{log} begins without the producers {sorted(unknown)}")
 
     def _leaders_producers(self, log: PartitionLog) -> set[int]:
         """Those that the leader knows, and whose last batch is only in the store."""

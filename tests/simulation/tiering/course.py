@@ -56,11 +56,26 @@ class TieredCourse(ReplicationCourse):
             await self._write_without_store()
             await self._heal()
             await _settle_store(cluster)
+            await self._replace_a_disk()
             reader = _HastyConsumer(cluster, next(self._numbers))
             reader.run(reader.read(), "last reader")
             await cluster.until(reader.has_read_all, "everything read again", HEALED_WITHIN_S)
         for checkers in cluster.watch.partitions.values():
             checkers.healed()
+
+    async def _replace_a_disk(self) -> None:
+        """S13: its replicas begin when the producers' last batches may be only in the store."""
+        cluster = self._cluster
+        await cluster.until(lambda: cluster.metadata.all_count, "all voters up to date", HEALED_WITHIN_S)
+        await cluster.until(cluster.is_fully_replicated, "all replicas in sync", HEALED_WITHIN_S)
+        node_id = min(node_id for node_id, replica in cluster.replicas() if not replica.is_leader)
+        cluster.replace_disk(node_id)
+        await cluster.run_for(0.1)
+        cluster.start(node_id)
+        await cluster.run_for(1.0)
+        await cluster.until(cluster.is_fully_replicated, "the new replicas in sync", HEALED_WITHIN_S)
+        for log in [replica.log for owner_id, replica in cluster.replicas() if owner_id == node_id]:
+            cluster.processes[node_id].os_process.context.run(cluster.store_checkers.check_new_replica, log)
 
     async def _write_without_store(self) -> None:
         """R4: writes go on while only the store is down."""
