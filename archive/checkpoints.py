@@ -11,6 +11,7 @@ from uuid import UUID
 from msgspec import Raw, Struct, msgpack
 
 from archive.frames import damaged_file, decode_frame, encode_frame
+from archive.group_offsets import GroupOffset
 from archive.names import FileName
 from archive.store import Store
 from metadata.access.access_state import AccessControl
@@ -58,39 +59,6 @@ RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "d
 def is_adoptable(topic: TopicCopy) -> bool:
     """Whether a take-over leaves the topic's records in the store. A compacted one must be whole on the disks."""
     return topic.has_records and "compact" not in topic.retention.get("cleanup.policy", "")
-
-
-class UnfinishedJobs(Struct, frozen=True, array_like=True, gc=False):
-    """Records with consecutive offsets."""
-
-    first_offset: int
-    count: int
-    delivery_count: int
-    state: str
-    """`available`, `delayed`, `rejected` or `exhausted`; the last two wait to be copied to the dead letters."""
-    wait_ms: int
-
-
-class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
-    """A share group in one partition: all records before `next_offset` are finished, except some."""
-
-    next_offset: int
-    unfinished: tuple[UnfinishedJobs, ...]
-    dead_count: int
-    dropped_count: int
-    expired_count: int
-    has_presets: bool | None
-    """Whether a worker over HTTP began the group; None if it has had no worker."""
-
-
-class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
-    topic: str
-    partition: int
-    offset: int
-    """In a share group, the first unfinished one."""
-    metadata: str = ""
-    queue: QueueCopy | None = None
-    """Only in a share group."""
 
 
 class AccessCopy(Struct, frozen=True, kw_only=True):

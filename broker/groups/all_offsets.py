@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from archive.checkpoints import GroupOffset
+from archive.group_offsets import GroupOffset
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from broker.groups.group import GroupState

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from archive.checkpoints import GROUP_SETTINGS, AccessCopy, Checkpoint, GroupOffset, group_settings_of
+from archive.checkpoints import GROUP_SETTINGS, AccessCopy, Checkpoint, group_settings_of
+from archive.group_offsets import GroupOffset
 from broker.steps import runs
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.copying.checkpoint_texts import names_text

@@ -142,7 +142,9 @@ asyncio.run(main())
 
 
 @pytest.mark.long
+@pytest.mark.ci
 async def test_a_cluster_without_a_stored_topic_imports_nothing_for_it(tmp_path, request):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
     ran = await asyncio.to_thread(subprocess.run, command, cwd=request.config.rootpath, capture_output=True, text=True)
-    assert "['broker.remote.context', 'broker.remote.remote_storage']" == ran.stdout.splitlines()[-1], ran.stderr
+    light = ["archive", "archive.group_offsets", "broker.remote.context", "broker.remote.remote_storage"]
+    assert str(light) == ran.stdout.splitlines()[-1], ran.stderr

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from archive.checkpoints import GroupOffset, QueueCopy, UnfinishedJobs
+from archive.group_offsets import GroupOffset, QueueCopy, UnfinishedJobs
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.state import NOT_STARTED, RecordState, StoredRange
 
