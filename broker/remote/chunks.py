@@ -16,8 +16,8 @@ from archive.objects import ObjectHead
 from broker.remote.tasks import Budget
 from wire.record_batch import HEADER_BYTES, LENGTH_END
 
-CACHE_BYTES: Final = 56 << 20
-UNREAD_BYTES: Final = 32 << 20
+CACHE_BYTES: Final = 32 << 20
+UNREAD_BYTES: Final = 20 << 20
 KEPT_UNREAD_S: Final = 1.0
 OVERHEAD_BYTES: Final = 4096
 _PREFIX: Final = struct.Struct(">qi11xi")  # base offset, length, last offset delta
@@ -63,7 +63,8 @@ class Chunk:
                 empty.append(at)
             at += LENGTH_END + length
         starts = [0, *(position + HEADER_BYTES for position in empty)]
-        return b"".join(data[start:end] for start, end in zip(starts, [*empty, len(data)], strict=True))
+        view = memoryview(data)  # so that it is always copied: each downloading thread's heap would keep a cache's size
+        return b"".join(view[start:end] for start, end in zip(starts, [*empty, len(data)], strict=True))
 
     def batches(
         self, offset: int, *, max_bytes: int, upper_offset: int, enough_offset: int, at_least_one: bool
