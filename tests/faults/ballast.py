@@ -1,7 +1,11 @@
-"""Fills a disk to its last byte."""
+"""Makes a small disk, and fills a disk to its last byte."""
 
 import contextlib
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
+
+import pytest
 
 MIB = 1 << 20
 
@@ -11,3 +15,18 @@ def occupy(ballast: Path) -> None:
     with ballast.open("wb", buffering=0) as file, contextlib.suppress(OSError):
         while file.write(bytes(MIB // 16)):
             pass
+
+
+@contextlib.contextmanager
+def mounted_disk(mount_point: Path, size_bytes: int) -> Iterator[Path]:
+    """A tmpfs; skips the test without the right to mount."""
+    mount_point.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(mount_point)]
+    mounted = subprocess.run(command, capture_output=True, text=True, check=False)
+    if mounted.returncode != 0:
+        pytest.skip(f"needs the right to mount a tmpfs: {mounted.stderr.strip()}")
+    try:
+        yield mount_point
+    finally:
+        if subprocess.run(["umount", str(mount_point)], check=False).returncode != 0:
+            subprocess.run(["umount", "--lazy", str(mount_point)], check=True)

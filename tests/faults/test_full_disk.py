@@ -3,13 +3,12 @@
 Uses a tmpfs of a few MiB, which needs the right to mount.
 """
 
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.faults.ballast import MIB, occupy
+from tests.faults.ballast import MIB, mounted_disk, occupy
 from tests.faults.checker import check
 from tests.faults.client import Answer, Client
 from tests.faults.conftest import Form
@@ -24,20 +23,8 @@ RECORDS, RECORD_BYTES = 25, 8000
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    mount_point = tmp_path / "disk"
-    mount_point.mkdir()
-    mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(mount_point)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if mounted.returncode != 0:
-        pytest.skip(f"needs the right to mount a tmpfs: {mounted.stderr.strip()}")
-    yield mount_point
-    unmounted = subprocess.run(["umount", str(mount_point)], check=False)
-    if unmounted.returncode != 0:
-        subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
+    with mounted_disk(tmp_path / "disk", DISK_BYTES) as mount_point:
+        yield mount_point
 
 
 @pytest.fixture
