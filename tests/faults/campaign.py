@@ -8,6 +8,7 @@
 --network KIND      between the nodes: namespaces (faults on packets) or proxies (on bytes, without any privilege);
                     without it namespaces where they can be had
 --think-ms N        the pause between two requests of a plain producer, 10 by default: more on a busy machine
+--tiered            the topics are stored, their records leave the disks within seconds, and the store fails too
 --keep FOLDER       put the nodes' folders and histories there and leave them; without it they go, unless something
                     was found
 """
@@ -31,7 +32,7 @@ from tests.faults import fault_kinds, network_choice
 from tests.faults.battlefield import Battlefield, calls_can_fail
 from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
-from tests.faults.fault_kinds import KINDS, NOTHING, Strike
+from tests.faults.fault_kinds import KINDS, NOTHING, STORE, Strike
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import save
 from tests.faults.judgement import Judgement, judge
@@ -40,6 +41,7 @@ from tests.faults.network_choice import Choice
 from tests.faults.operator import rounds as operator_rounds
 from tests.faults.own_namespace import bring_loopback_up
 from tests.faults.replicated_workload import ReplicatedWorkload
+from tests.faults.store import make_switchable
 from tests.faults.tally import ALL, Cycle, Tally, transaction_table
 from tests.faults.transactions import history as transaction_history
 from tests.faults.transactions.history import Ending, count_endings
@@ -57,6 +59,11 @@ SETTINGS = (
     "log.flush.offset.checkpoint.interval.ms=500",
     "offsets.retention.minutes=525600",  # longer than any jump of a clock
     *SMALL_INTERNAL_TOPICS,
+)
+TIERED_SETTINGS = (
+    "log.remote.storage.enable=true",
+    "log.local.retention.bytes=0",
+    "remote.checkpoint.interval.ms=3000",
 )
 SUMMARIES = {name: (kind.__doc__ or "").partition("\n")[0] for name, kind in KINDS.items()}
 SUMMARIES[operator_rounds.KIND] = operator_rounds.SUMMARY
@@ -220,10 +227,12 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument("--network", choices=network_choice.KINDS)
     parser.add_argument("--think-ms", type=float, default=THINK_MS)
+    parser.add_argument("--tiered", action="store_true")
     parser.add_argument("--keep", type=Path, metavar="FOLDER")
     parser.add_argument("--list", action="store_true", help="name the kinds and end")
     options = parser.parse_args()
-    options.names = options.only.split(",") if options.only else list(SUMMARIES)
+    left_out = operator_rounds.KIND if options.tiered else STORE
+    options.names = options.only.split(",") if options.only else [name for name in SUMMARIES if name != left_out]
     if unknown := set(options.names) - SUMMARIES.keys():
         parser.error(f"--only: there is no {', '.join(sorted(unknown))}; there are {', '.join(SUMMARIES)}")
     return options
@@ -247,7 +256,7 @@ def main() -> int:
     can_fail_calls = calls_can_fail()
     names = [name for name in options.names if can_fail_calls or not fault_kinds.needs_compiler(name)]
     again = f"scripts/faults --minutes {options.minutes:g} --seed {seed} --nodes {options.nodes}"
-    again += f" --network {network.kind} --think-ms {options.think_ms:g}"
+    again += f" --network {network.kind} --think-ms {options.think_ms:g}{' --tiered' * options.tiered}"
     say(f"seed {seed} (again: {again}{f' --only {options.only}' if options.only else ''})")
     say(f"network between the nodes: {network.kind}: {network.why}")
     if len(names) < len(options.names):
@@ -293,13 +302,15 @@ def run(
         directory / "cluster",
         options.nodes,
         seed,
-        SETTINGS,
+        SETTINGS + TIERED_SETTINGS * options.tiered,
         with_journal=bool({"power", "power-all"} & set(names)),
         can_fail_calls=calls_can_fail(),
         lay=network.lay,
     )
     campaign = Campaign(field, names, seed, directory, options.think_ms)
     try:
+        if options.tiered:
+            make_switchable(field.cluster.directory)
         campaign.run(minutes)
     finally:
         field.close()

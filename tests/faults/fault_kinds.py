@@ -28,6 +28,7 @@ from tests.faults.corruption import corrupt
 from tests.faults.harness import HEALED_S, Deadline, Node
 from tests.faults.history import Operation
 from tests.faults.preload import DATA, METADATA, FailingCalls
+from tests.faults.store import store_down
 from tests.faults.transactions.workload import TransactionWorkload
 from tests.faults.wiped_voters import WITH_LEAVE
 from tests.waiting import wait_until
@@ -36,7 +37,7 @@ CLOCK_JUMPS_MS = (-30 * 86_400_000, -3_600_000, -5_000, 5_000, 3_600_000, 30 * 8
 SLOW_SYNCS_S = (0.05, 2.0)
 SPARE_DESCRIPTORS, CONNECTIONS = 4, 60
 TRANSFER_S = 5.0
-NOTHING = "nothing"
+NOTHING, STORE = "nothing", "store"
 
 
 @dataclass(slots=True)
@@ -315,6 +316,13 @@ def _read_through(strike: Strike, file: Path) -> None:
             strike.counts["records read through a damaged leader"] += len(polled.records)
 
 
+@contextlib.contextmanager
+def store(strike: Strike) -> Iterator[None]:
+    """With --tiered: the store fails for all nodes."""
+    with store_down(strike.victim.directory.parent):
+        yield
+
+
 # --- clocks, and operators -------------------------------------------------------------------------------------------
 
 
@@ -422,6 +430,7 @@ KINDS: dict[str, Kind] = {
     "power": power,
     "power-all": power_of_all,
     "corruption": corruption,
+    STORE: store,
     "clock": clock,
     "descriptors": descriptors,
     "rolling": rolling_restart,

@@ -1,19 +1,39 @@
 """Reads a replica's segment files from a node's disk, without asking the node.
 
 A damaged batch is noted, and the ones after it are read. An incomplete batch ends the file, which may still be growing.
+Of a stored topic, the batches before the first segment come from the store.
 """
 
 import contextlib
 import struct
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.faults.harness import Deadline, Node
 from tests.faults.history import Final
 from tests.faults.record_batches import decode
+from tests.faults.store import stored_objects
 
 LENGTH = struct.Struct(">qi")
 BATCH = struct.Struct(">qii")
+
+
+class Segment(NamedTuple):
+    name: str
+    base_offset: int
+    content: bytes
+
+
+def segments_of(folder: Path) -> list[Segment]:
+    segments = [Segment(path.name, int(path.stem), path.read_bytes()) for path in sorted(folder.glob("*.log"))]
+    stored: dict[int, bytes] = {}
+    for content in stored_objects(folder):
+        for batch in whole_batches(content):
+            offset, _ = LENGTH.unpack_from(batch)
+            assert batch == stored.setdefault(offset, batch), f"R2: two batches of {folder.name} are stored at {offset}"
+    freed = [offset for offset in sorted(stored) if not segments or offset < segments[0].base_offset]
+    return [Segment("the store", freed[0], b"".join(map(stored.__getitem__, freed))), *segments] if freed else segments
 
 
 def replica_folders(node_directory: Path, topic: str, partition: int) -> list[Path]:
@@ -27,21 +47,21 @@ def read_replica(node_directory: Path, node_id: int, topic: str, partition: int)
     if not folders:
         return None
     folder, *others = folders
-    segments = sorted(folder.glob("*.log"))
+    segments = segments_of(folder)
     records: list[tuple[int, str]] = []
     epochs: list[tuple[int, int]] = []
     damage = [f"there is {other.name} too" for other in others]
-    for segment in segments:
-        for batch in whole_batches(segment.read_bytes()):
+    for name, _, content in segments:
+        for batch in whole_batches(content):
             try:
                 records += list(decode(batch))
             except (ValueError, IndexError) as error:
-                damage.append(f"{segment.name}: {error}")
+                damage.append(f"{name}: {error}")
                 continue
             base_offset, _, leader_epoch = BATCH.unpack_from(batch)
             if not epochs or epochs[-1][1] != leader_epoch:
                 epochs.append((base_offset, leader_epoch))
-    start = int(segments[0].stem) if segments else 0
+    start = segments[0].base_offset if segments else 0
     source = f"replica {node_id}"
     return Final(f"{topic}-{partition}", tuple(records), start, source, tuple(epochs), "; ".join(damage))
 

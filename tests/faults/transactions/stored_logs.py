@@ -12,7 +12,7 @@ from itertools import combinations
 from tests.faults.checker import Violation
 from tests.faults.harness import Deadline, Node
 from tests.faults.record_batches import CONTROL, TRANSACTIONAL, Batch, Record, parse
-from tests.faults.replica_logs import replica_folders, whole_batches
+from tests.faults.replica_logs import replica_folders, segments_of, whole_batches
 
 INTERNAL_TOPICS = ("__transaction_state", "__consumer_offsets")
 COMMIT_KEY = b"\0\0\0\1"
@@ -64,8 +64,8 @@ def read_logs(nodes: Iterable[Node], topic: str, partition: int) -> list[StoredL
         for folder in replica_folders(node.directory, topic, partition):
             log = StoredLog(f"replica {node.node_id}")
             logs.append(log)
-            for segment in sorted(folder.glob("*.log")):
-                for batch in whole_batches(segment.read_bytes()):
+            for segment in segments_of(folder):
+                for batch in whole_batches(segment.content):
                     try:
                         log.add(next(parse(batch)))
                     except (ValueError, IndexError) as error:
