@@ -89,6 +89,8 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     """Further state by name, each in MessagePack. A restore names the sections that it does not know."""
 
 
+SCHEMAS: Final = "schemas"
+"""The section with a `schemas.copies.RegistryCopy`; there is none if the registry is empty."""
 GROUP_SETTINGS: Final = "group settings"
 """The section with the settings of groups, by group id."""
 

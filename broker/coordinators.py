@@ -16,6 +16,7 @@ from broker.coordination.host import HostContext
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.host import GroupHost
 from broker.replication.replica import Replica
+from broker.schemas.host import RegistryHost
 from broker.shares.service import Shares
 from broker.transactions.directory import TransactionDirectory
 from broker.transactions.hanging import HangingWatch
@@ -55,9 +56,11 @@ class Coordinators:
         self.directory = TransactionDirectory(hosts, self.transactions, self.calls, authorizer)
         self.hanging_watch = HangingWatch(hosts, self.directory, self.calls, replicas)
         self._orphans = Orphans(hosts, self.directory, self.participant, self.calls, self.hanging_watch)
+        self.schema_host = RegistryHost(new_context(), self.calls, config)
+        self.schemas = self.schema_host.client
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        for part in (self.groups, self.transactions, self.hanging_watch, self.shares, self.calls):
+        for part in (self.groups, self.transactions, self.hanging_watch, self.shares, self.schema_host, self.calls):
             part.on_image_change(image, delta)
 
     def run(self, start_task: Callable[[Coroutine[Any, Any, None], str], object]) -> None:
@@ -70,7 +73,8 @@ class Coordinators:
         """Stop coordinating, so that waiting clients look for the next coordinator."""
         self.groups.resign()
         self.transactions.resign()
+        self.schema_host.resign()
 
     async def close(self) -> None:
-        for part in (self.shares, self.transactions, self.calls, self.producer_ids, self.groups):
+        for part in (self.schema_host, self.shares, self.transactions, self.calls, self.producer_ids, self.groups):
             await part.close()

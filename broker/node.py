@@ -144,12 +144,12 @@ class Node:
         self.failure: BaseException | None = None
 
     def _add_coordinators(self) -> None:
-        self._coordinators = parts = Coordinators(
+        self.coordinators = parts = Coordinators(
             self._host_context, self.config, self.authorizer, replicas=self.replicas, tls=lambda: self.replication_tls
         )
-        self.groups, self.transactions, self.calls = parts.groups, parts.transactions, parts.calls
+        self.groups, self.transactions, self.schemas = parts.groups, parts.transactions, parts.schemas
         self.producer_ids, self.participant, self.shares = parts.producer_ids, parts.participant, parts.shares
-        self.transaction_directory, self.hanging_watch = parts.directory, parts.hanging_watch
+        self.transaction_directory, self.hanging_watch, self.calls = parts.directory, parts.hanging_watch, parts.calls
 
     @property
     def image(self) -> Image:
@@ -189,7 +189,7 @@ class Node:
         self._cluster_image.observe(partial(update_peers, self.quorum))
         self._cluster_image.observe(self._fetchers.on_image_change)
         self._cluster_image.observe(self._reconciler.on_image_change)
-        self._cluster_image.observe(self._coordinators.on_image_change)
+        self._cluster_image.observe(self.coordinators.on_image_change)
         self._cluster_image.observe(self.remote.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
@@ -237,7 +237,7 @@ class Node:
         if self.config.auto_leader_rebalance_enable:
             preferred = PreferredHandover(self.handover, self._reconciler, self._cluster_image)
             self._run(preferred.run(), "handover to preferred leaders")
-        self._coordinators.run(self._run)
+        self.coordinators.run(self._run)
         self._run(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:
             self._run(self._cleaning.run(), "log cleaning")
@@ -250,7 +250,7 @@ class Node:
         self.is_draining = True
         if self._heartbeats is not None and self.broker_epoch is not None:
             await self.handover.before_stop(self._heartbeats, controller_id=lambda: self.quorum.leader_id)
-        self._coordinators.resign()
+        self.coordinators.resign()
         await hand_quorum_over(self.quorum)
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
@@ -265,7 +265,7 @@ class Node:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self.remote.close()
-        await self._coordinators.close()
+        await self.coordinators.close()
         self._reconciler.close()
         self._cleaning.close()
         self.passwords.close()
@@ -374,7 +374,7 @@ class Node:
                 machine=self.machine,
                 quorum=self.quorum,
                 controller=self._controller,
-                coordinators=self._coordinators,
+                coordinators=self.coordinators,
                 authorizer=self.authorizer,
                 space=self._directories.space,
                 reconciler=self._reconciler,

@@ -94,7 +94,7 @@ def low_watermark(replica: Replica, image: Image) -> int:
 def _start_offset(replica: Replica, before_offset: int) -> int:
     """Check the request and return the new log start; raises RefusedError."""
     log = replica.log
-    check_not_internal(log.topic_name, "delete records of")
+    check_not_internal(log.topic_name, "delete records of", log.topic_id)
     if not replica.is_leader:
         raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {log.name}: ask its leader")
     if replica.is_cut_off:

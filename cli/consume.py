@@ -4,7 +4,7 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import click
 
@@ -17,6 +17,9 @@ from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
+
+if TYPE_CHECKING:
+    from cli.records.decoded_records import DecodedRecords
 
 WAIT_MS: Final = 5_000
 WAIT_AMONG_TOPICS_MS: Final = 100
@@ -45,6 +48,7 @@ UNREADABLE_PATIENCE_S: Final = 30.0
     metavar="LEVEL",
     help="read_uncommitted: also records of open and aborted transactions.",
 )
+@click.option("--decode", is_flag=True, help="Print Avro, Protobuf and JSON Schema as JSON.")
 def consume(
     *,
     topics: tuple[str, ...],
@@ -56,6 +60,7 @@ def consume(
     partitions_text: str | None,
     group_id: str | None,
     isolation: str,
+    decode: bool,
 ) -> None:
     """Print the records of topics, by default one value per line.
 
@@ -83,11 +88,13 @@ def consume(
     --format json prints one array, --format ndjson one document per line. On a
     terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation = current()
+    invocation, decoded = current(), _decoded_records() if decode else None
     if group_id is not None:
         reset = _reset(span_text, partitions_text, from_beginning=from_beginning)
         with Printer(invocation, template_text) as printer:
-            _print_group(invocation, group_id, topics, printer, limit=limit, reset=reset, isolation=isolation)
+            _print_group(
+                invocation, group_id, topics, printer, limit=limit, reset=reset, isolation=isolation, decoded=decoded
+            )
         return
     span = _span(span_text, from_beginning=from_beginning)
     ends = span is not None and not follow and limit is None
@@ -99,7 +106,7 @@ def consume(
     printer = Printer(invocation, template_text)
     client = HttpClient.of(invocation)
     consumers = [
-        TopicConsumer(client, topic, span, partitions, waits=not ends, isolation=isolation)
+        TopicConsumer(client, topic, span, partitions, waits=not ends, isolation=isolation, decoded=decoded)
         for topic in dict.fromkeys(topics)
     ]
     if all(consumer.is_outside for consumer in consumers):
@@ -109,6 +116,12 @@ def consume(
     lost = [f"{consumer.lost_records} records of {consumer.topic}" for consumer in consumers if consumer.lost_records]
     if lost:
         raise Failure(f"{', '.join(lost)} are lost to disk damage; the rest was printed")
+
+
+def _decoded_records() -> "DecodedRecords":
+    from cli.records.decoded_records import DecodedRecords  # noqa: PLC0415 - other records are printed sooner without it
+
+    return DecodedRecords()
 
 
 def _print_all(
@@ -161,6 +174,7 @@ def _print_group(
     limit: int | None,
     reset: str,
     isolation: str,
+    decoded: "DecodedRecords | None",
 ) -> None:
     printed = 0
     last_record_s = time.monotonic()
@@ -168,7 +182,7 @@ def _print_group(
     client = HttpClient.of(invocation)
     notice = invocation.notice
     with GroupConsumer(
-        client, group_id, list(dict.fromkeys(topics)), reset=reset, isolation=isolation, notice=notice
+        client, group_id, list(dict.fromkeys(topics)), reset=reset, isolation=isolation, notice=notice, decoded=decoded
     ) as consumer:
         while limit is None or printed < limit:
             wait_ms = WAIT_MS if invocation.timeout_s is None else min(WAIT_MS, int(invocation.timeout_s * 1000))

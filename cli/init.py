@@ -129,7 +129,9 @@ def _report(
     package = " kraft_log-*.whl" if added else ""
     invocation.notice(f"  scp -r {display_path(first.directory)}{package} root@{address}:")
     if added:
-        install = """'python3 -m venv /opt/kraft && /opt/kraft/bin/pip install "$(ls ./kraft_log-*.whl)[s3]"'"""
+        install = (
+            """'python3 -m venv /opt/kraft && /opt/kraft/bin/pip install "$(ls ./kraft_log-*.whl)[protobuf,s3]"'"""
+        )
         invocation.notice(f"  ssh root@{first.host} {install}")
     invocation.notice(f"  ssh root@{first.host} {first.directory.name}/install")
 

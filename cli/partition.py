@@ -6,9 +6,9 @@ from typing import Final
 import click
 
 from cli.client.cluster_partitions import (
-    INTERNAL_TOPICS,
     Row,
     behind_of,
+    internal_among,
     internal_option,
     key_of,
     list_partitions,
@@ -78,12 +78,13 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
     client = HttpClient.of(invocation)
     wanted = {} if broker_id is None else {"broker_id": broker_id}
     chosen = [name for name in STATES if states[name]]
-    hidden = frozenset() if internal or topics or wanted or chosen else INTERNAL_TOPICS
+    shows_all = internal or topics or wanted or chosen
     rows: dict[tuple[str, int], Row] = {}
     for topic in topics or (None,):
         for state in (*chosen,) or (None,):
             query = wanted if state is None else {**wanted, "state": state.replace("_", "-")}
             found = list_partitions(client, topic=topic, **query)
+            hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
             rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
     if not rows and not invocation.is_machine_readable:
         is_any = not chosen and broker_id is None

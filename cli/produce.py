@@ -40,6 +40,16 @@ from wire.compression import Compression
 @click.option("--by-key", is_flag=True, help="With ndjson: choose partitions by key, not from the lines.")
 @click.option("-D", "--delimiter", metavar="TEXT", help="End records at TEXT, not at a newline: \\0, \\r\\n, ;")
 @click.option("--encoding", callback=check_encoding, metavar="NAME", help="Convert utf-16, cp1252... to UTF-8.")
+@click.option(
+    *("--schema", "value_subject"),
+    is_flag=False,
+    flag_value="",
+    metavar="[SUBJECT]",
+    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT.",
+)
+@click.option(
+    *("--key-schema", "key_subject"), is_flag=False, flag_value="", metavar="[SUBJECT]", help="The same for keys."
+)
 @click.option("--acks", type=click.Choice(["all", "-1", "1", "0"]), default="all", show_default=True)
 @click.option(
     *("-z", "--compression"),
@@ -60,6 +70,8 @@ def produce(
     encoding: str | None,
     acks: str,
     compression: str,
+    value_subject: str | None,
+    key_subject: str | None,
     **of_lines: Any,
 ) -> None:
     """Write records to TOPIC: the lines of stdin, or VALUE, or files.
@@ -68,6 +80,7 @@ def produce(
       kraft produce orders hello              one record
       kraft produce orders < lines.txt        one record per line, byte for byte
       kraft produce orders -K : < pairs.txt   one key:value per line
+      kraft produce orders --schema < a.json  JSON lines, as Avro or Protobuf
       kraft consume orders --from-beginning --format ndjson |
         kraft produce copy --input ndjson     the same records in another topic
 
@@ -87,9 +100,13 @@ def produce(
         by_key=by_key,
         noun=noun,
     )
+    if value is None and value_subject and value_subject.startswith(("{", "[", '"')):  # VALUE stands after --schema
+        value, value_subject = value_subject, ""
     began_s = time.monotonic()
     source = _source(value, files, _parser(**of_lines), delimiter=delimiter, encoding=encoding, topic=topic)
-    producer = Producer(HttpClient.of(invocation), options)
+    client = HttpClient.of(invocation)
+    producer = Producer(client, options)
+    source = _encoded(source, client, options, {"key": key_subject, "value": value_subject})
     with StatusLine(invocation, reads=source.descriptor) as status_line:
         _write_all(producer, source, status_line, options)
     _report(invocation, topic, producer.receipts, time.monotonic() - began_s)
@@ -131,6 +148,16 @@ def _source(
     ends = NEWLINE if delimiter is None else _unescape("-D", delimiter)
     lines = runs(descriptor, parser, delimiter=ends, encoding=encoding, notice=notice)
     return Source(lines, descriptor, tail_resumes=delimiter is None and encoding is None)
+
+
+def _encoded(source: Source, client: HttpClient, options: ProduceOptions, subjects: dict[str, str | None]) -> Source:
+    for part, subject in subjects.items():
+        if subject is not None:
+            from cli.records.schema_encoding import SchemaEncoder  # noqa: PLC0415 - plain lines start sooner without it
+
+            encoder = SchemaEncoder(client, options.topic, part=part, subject=subject, noun=options.noun)
+            source = source._replace(runs=encoder.encode_all(source.runs))
+    return source
 
 
 def _parser(*, key: str | None, key_separator: str | None, null_marker: str | None, input_format: str) -> Parser:

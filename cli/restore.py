@@ -24,8 +24,10 @@ from cli.copying.checkpoint_texts import (
     time_text,
 )
 from cli.copying.cluster_state import read_cluster_state
+from cli.copying.schema_restore import schemas_to_restore, with_schemas_of
 from cli.copying.take_over import take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
+from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.plain_text import printable
@@ -39,6 +41,7 @@ class _Source:
     url: FolderUrl | S3Url
     number: int | None
     pattern: re.Pattern[str] | None
+    has_schemas: bool = True
 
 
 @command()
@@ -61,6 +64,7 @@ class _Source:
 @click.option("--checkpoint", "number", type=click.IntRange(min=1), metavar="N", help="[default: the newest]")
 @click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
 @click.option("--take-over", "takes_over", is_flag=True, help="Replace a lost cluster: adopt its store at URL.")
+@click.option("--without-schemas", is_flag=True, help="Leave the schema registry as it is.")
 @click.option("--list", "lists", is_flag=True, help="Only list the checkpoints.")
 @click.option("--dry-run", is_flag=True, help="Only read and check every byte; this needs no cluster.")
 def restore(
@@ -73,10 +77,11 @@ def restore(
     number: int | None,
     allow_expiry: bool,
     takes_over: bool,
+    without_schemas: bool,
     lists: bool,
     dry_run: bool,
 ) -> None:
-    """Restore the backup at URL: committed records at their offsets, the groups' offsets, settings, users and ACLs.
+    """Restore the backup at URL: records at their offsets, the groups' offsets, schemas, settings, users and ACLs.
 
     It changes no existing topic or user, and nothing at URL. Topics are read-only until they are complete; after a
     failure, run the same command again.
@@ -95,7 +100,7 @@ def restore(
         raise click.UsageError(
             "--take-over restores all of the newest checkpoint: it goes with -c, -r and --allow-expiry."
         )
-    source = _Source(url, number, pattern)
+    source = _Source(url, number, pattern, has_schemas=not without_schemas)
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
     )
@@ -147,6 +152,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     checkpoint = await _choose(store, source)
     if choices.prefix:
         checkpoint = replace(checkpoint, groups={}, settings={}, access=None, sections={})
+    if not source.has_schemas or source.pattern is not None:
+        checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics if source.has_schemas})
     problems = await (take_over if takes_over else _copy)(HttpClient.of(invocation), store, checkpoint, choices)
     facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
     text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
@@ -162,6 +169,7 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     await check_files(store, checkpoint, reads_objects=False)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
+    schemas = schemas_to_restore(client, checkpoint)
     if not topics.is_opening and (running := state_restore.running_groups(client, checkpoint)):
         current().confirm(
             f"These groups have members, so their offsets can't be restored: {printable(names_text(running))}. "
@@ -170,6 +178,7 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     if present is not None and present.access is not None and checkpoint.access is not None:
         await state_restore.restore_access(client, checkpoint.access, present.access)
         await state_restore.restore_settings(client, checkpoint, present)
+    import_copy(client, schemas)
     return await _write(client, topics, checkpoint, present)
 
 

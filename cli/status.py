@@ -23,10 +23,11 @@ from cli.client.cluster_partitions import (
     Row,
     endpoint_text,
     in_service,
+    is_internal,
     key_of,
     list_brokers,
+    list_topics,
     name_of,
-    topic_path,
     without_links,
 )
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
@@ -283,15 +284,11 @@ def _hints(health: Mapping[str, Any], brokers: Sequence[Row]) -> list[str]:
 
 def _internal_topics(client: HttpClient) -> dict[str, int]:
     """The number of partitions of each internal topic; the cluster's counts include them."""
-    found = {}
-    for name in sorted(INTERNAL_TOPICS):
-        try:
-            if number := client.get(topic_path(name)).get("partitions_count"):
-                found[name] = number
-        except RequestFailure as failure:
-            if failure.exit_code is not ExitCode.NOT_FOUND:
-                raise
-    return found
+    return {
+        topic["topic_name"]: topic["partitions_count"]
+        for topic in list_topics(client, internal=True)
+        if is_internal(topic)
+    }
 
 
 def _remote_row(broker: Row, *, is_voter: bool, http_scheme: str) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from metadata import topic_configs
 from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.topic_configs import MIRROR_SOURCE, TAKES_DEAD_LETTERS, TOPIC_CONFIGS, ConfigType, TopicConfig
+from metadata.topic_configs import TOPIC_CONFIGS, WITHOUT_BROKER_KEY, ConfigType, TopicConfig
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ CLUSTER_WIDE: Final = -1
 OF_ELECTIONS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable", "flush.messages"})
 OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follower.replication.throttled.replicas"})
 OF_TOPICS_ONLY: Final = frozenset({"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"})
-NOT_BROKER_WIDE: Final = OF_REPLICAS | OF_TOPICS_ONLY | {MIRROR_SOURCE, TAKES_DEAD_LETTERS}
+NOT_BROKER_WIDE: Final = OF_REPLICAS | OF_TOPICS_ONLY | WITHOUT_BROKER_KEY
 THREADS: Final = "One event loop serves all clients."
 NO_STORE_TUNING: Final = "Uploads and downloads have no such pool, cache, limit or timeout."
 NO_LOGINS: Final = "There is no Kerberos, and brokers know each other by their certificates."

@@ -19,7 +19,13 @@ MIN_IN_SYNC: Final = "min.insync.replicas"
 MIRROR_SOURCE: Final = "mirror.source"
 """Kraft's own setting. A topic has it with a text that is not empty, or not at all."""
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
-"""A setting that each topic needs for itself: brokers have no default for it."""
+KEY_VALIDATION: Final = "confluent.key.schema.validation"
+VALUE_VALIDATION: Final = "confluent.value.schema.validation"
+PAYLOAD_VALIDATION: Final = "schema.validation.payload"
+WITHOUT_BROKER_KEY: Final = frozenset(
+    {MIRROR_SOURCE, TAKES_DEAD_LETTERS, KEY_VALIDATION, VALUE_VALIDATION, PAYLOAD_VALIDATION}
+)
+"""Each topic needs these for itself: brokers have no default for them. They need metadata version 4."""
 
 
 class ConfigType(StrEnum):
@@ -177,6 +183,8 @@ _CONFIGS: Final = (
             "`gzip`, `snappy`, `lz4`, `zstd`. Batches of producers do not change."),
     _number("compression.zstd.level", "3", "compression.zstd.level", (-131072, 22),
             "The zstd level of batches that the broker builds from HTTP requests, up to 22."),
+    _flag(KEY_VALIDATION, KEY_VALIDATION, "Refuse keys that do not name a schema of the subject `TOPIC-key`."),
+    _flag(VALUE_VALIDATION, VALUE_VALIDATION, "Refuse values that do not name a schema of the subject `TOPIC-value`."),
     _number("delete.retention.ms", _DAY_MS, "log.cleaner.delete.retention.ms", (0, MAX_INT64),
             "How long a compacted log keeps the markers of deleted keys (records with a null value)."),
     _flag(TAKES_DEAD_LETTERS, TAKES_DEAD_LETTERS, "Allow share groups to write their dead letters to this topic."),
@@ -229,6 +237,8 @@ _CONFIGS: Final = (
     _number("retention.ms", _WEEK_MS, "log.retention.ms", (-1, MAX_INT64),
             "Drop segments whose newest record is older; -1: no limit. Where that record is dated too far ahead "
             "(`message.timestamp.after.max.ms`), the file's own time counts."),
+    _flag(PAYLOAD_VALIDATION, PAYLOAD_VALIDATION,
+          "Where keys or values must name a schema, also refuse those that do not fit it."),
     _number("segment.bytes", str(1 << 30), "log.segment.bytes", (14, MAX_INT32),
             "Start a new segment file at this size."),
     _number("segment.index.bytes", str(10 << 20), "log.index.size.max.bytes", (12, MAX_INT32),

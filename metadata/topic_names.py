@@ -5,15 +5,21 @@ names that differ only in `.` and `_`, since metrics write both as `_`. So a nam
 """
 
 import re
+from itertools import count
 from typing import Final
+from uuid import UUID
 
-from metadata.image import Image
+from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
 
 MAX_NAME_LENGTH: Final = 249
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
 """Brokers write these topics; clients may read and configure them, not create, extend or delete them."""
 RESERVED_TOPICS: Final = frozenset({"__cluster_metadata"})
+SCHEMAS_TOPIC: Final = "__schemas"
+"""The log of the schema registry is an internal topic too. Users may have this name, so its id marks it instead."""
+_SCHEMA_LOG_MARK: Final = 0x736368656D618000
+"""The first half of that id. Its version, 8, is that of no random id (RFC 9562)."""
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -39,9 +45,30 @@ def _problem(name: str) -> str | None:
     return None
 
 
-def check_not_internal(name: str, action: str) -> None:
+def is_schema_log(topic_id: UUID) -> bool:
+    return topic_id.int >> 64 == _SCHEMA_LOG_MARK
+
+
+def schema_log_in(image: Image) -> Topic | None:
+    return next((topic for topic_id, topic in image.topics.items() if is_schema_log(topic_id)), None)
+
+
+def new_schema_log(image: Image, random_id: UUID) -> tuple[UUID, str]:
+    """The id and the first free name of the registry's log; raises RefusedError(TOPIC_ALREADY_EXISTS)."""
+    if (existing := schema_log_in(image)) is not None:
+        raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"the schema registry has its log, {existing.name!r}")
+    names = (SCHEMAS_TOPIC if number == 1 else f"{SCHEMAS_TOPIC}_{number}" for number in count(1))
+    name = next(name for name in names if name not in image.topic_ids and name not in image.dotted_names)
+    return UUID(int=_SCHEMA_LOG_MARK << 64 | random_id.int & (1 << 64) - 1), name
+
+
+def is_internal(topic: Topic) -> bool:
+    return topic.name in INTERNAL_TOPICS or is_schema_log(topic.topic_id)
+
+
+def check_not_internal(name: str, action: str, topic_id: UUID | None = None) -> None:
     """Raise RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic; `action` is a verb for the message."""
-    if name in INTERNAL_TOPICS or name in RESERVED_TOPICS:
+    if name in INTERNAL_TOPICS or name in RESERVED_TOPICS or (topic_id is not None and is_schema_log(topic_id)):
         raise RefusedError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
             f"topic_name {name!r} is an internal topic, which a client may not {action}",

@@ -27,7 +27,7 @@ sys.path.insert(0, str(PROJECT / "scripts/bundle"))
 from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, VARIABLE, digest, python_version  # noqa: E402 - see above
 
 LIBRARY: Final = "kraft_compiled"
-PACKAGES: Final = ("api", "archive", "broker", "kraft", "logstore", "metadata", "wire")
+PACKAGES: Final = ("api", "archive", "broker", "kraft", "logstore", "metadata", "schemas", "wire")
 MODULES: Final = (
     "api.http.reads.batch_records",
     "api.http.routing.partition_choice",

@@ -46,7 +46,7 @@ environment_make() {
     environment_requirements "$purpose" >"$PROJECT/.venv/.kraft-requirements.txt" || return 1
     # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
     if ! (cd "$PROJECT" && KRAFT_COMPILED=no "$ENVIRONMENT_BIN/python" -m pip install --quiet --disable-pip-version-check \
-            --editable '.[s3]' --requirement .venv/.kraft-requirements.txt) >"$log" 2>&1; then
+            --editable '.[protobuf,s3]' --requirement .venv/.kraft-requirements.txt) >"$log" 2>&1; then
         tail -n 15 "$log" >&2
         echo "kraft: pip could not install the dependencies (above). It needs a network, or PIP_FIND_LINKS/PIP_INDEX_URL" \
             "naming a place that has them; run the same command again." >&2

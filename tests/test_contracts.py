@@ -27,6 +27,8 @@ VIOLATIONS = [
     ("pure-packages", {"wire/__init__.py": "import time"}),
     ("pure-packages", {"metadata/__init__.py": "from random import Random"}),
     ("pure-packages", {"metadata/__init__.py": "import os.path"}),
+    ("pure-schemas", {"schemas/__init__.py": "import tempfile"}),
+    ("schema-formats", {"api/__init__.py": "import fastavro"}),
     ("pure-cores", {"broker/purgatory.py": "import asyncio"}),
     ("pure-cores", {"broker/replication/leader.py": "import time"}),
     ("log-is-driven", {"logstore/__init__.py": "import threading"}),

@@ -256,7 +256,8 @@ def test_the_files_that_a_page_names_exist():
     text = "\n".join(page.read_text() for page in (*PAGES, ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"))
     named = set(
         re.findall(
-            r"`((?:api|archive|broker|cli|kraft|logstore|metadata|wire|scripts|tests)/[\w/]+\.(?:py|txt))`", text
+            r"`((?:api|archive|broker|cli|kraft|logstore|metadata|schemas|wire|scripts|tests)/[\w/]+\.(?:py|txt))`",
+            text,
         )
     )
     assert named

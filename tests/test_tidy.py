@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
-PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "wire"}
-PURE_PACKAGES = {"metadata", "wire"}
+PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "schemas", "wire"}
+PURE_PACKAGES = {"metadata", "schemas", "wire"}
 TOP_LEVEL = PACKAGES | {
     *(".ci", ".gitignore", "scripts", "tests", "docs"),
     *("pyproject.toml", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE"),
@@ -65,7 +65,7 @@ VAGUE_WORDS_LEFT = {
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
 left in `cli`, `kraft` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
-CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQ][1-9]\d?(?![\w:]\d|\w)")
+CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQC][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
 
 
@@ -380,7 +380,7 @@ def test_what_has_a_shebang_can_be_run():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^\| ([STLGMQ]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
+    defined = re.findall(r"^\| ([STLGMQC]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
     assert len(defined) == len(set(defined)), "docs/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:

@@ -38,13 +38,13 @@ from api.http.protocol.replies import GZIP_BYTES_MIN, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
 from api.http.reads.forwarded_fetches import answer_fetch
 from api.http.reads.leader_reads import FetchRecords
-from api.http.reads.schema_registry import SCHEMA_REGISTRY, SchemaRegistry
 from api.http.routes import routes
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import add_routes
+from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.reconnection import try_again_reply
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
 from api.http.streams.tails import TAILS, Tails
@@ -82,7 +82,8 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     group_series = app[GROUP_SERIES] = GroupSeries(context)
     lag_history = app[LAG_HISTORY] = LagHistory(context)
     loop_delay = app[LOOP_DELAY] = LoopDelay()
-    schema_registry = app[SCHEMA_REGISTRY] = SchemaRegistry(settings.schema_registry_url)
+    foreign_registry = node.schemas.foreign = RegistryOverHttp(settings.schema_registry_url)
+    node.schemas.is_foreign = bool(settings.schema_registry_url)
     add_routes(app, routes())
     app[DISPATCHER] = Dispatcher(app, _answer)
     app[KEPT] = {}
@@ -97,7 +98,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
         await group_series.close()
         await lag_history.close()
         loop_delay.close()
-        await schema_registry.close()
+        await foreign_registry.close()
         await context.close()
 
     app.on_cleanup.append(close)

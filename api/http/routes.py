@@ -13,6 +13,7 @@ from api.http.route_tables import (
     records,
     remote_storage,
     replication,
+    schemas,
     shares,
     topics,
     transactions,
@@ -24,5 +25,5 @@ from api.http.routing.route import Route
 def routes() -> list[Route]:
     """Return the routes in the order of matching: those that clients call most often come first."""
     early = (records, shares, topics, clusters, brokers, replication, groups)
-    tables = (*early, overviews, transactions, access, copying, remote_storage, instances, v2, documents, console)
-    return [route for table in tables for route in table.routes()]
+    tables = (*early, overviews, transactions, access, copying, remote_storage, instances, schemas, v2)
+    return [route for table in (*tables, documents, console) for route in table.routes()]

@@ -1,6 +1,7 @@
 """The v2 routes (Confluent REST Proxy, Pandaproxy, Strimzi Bridge, Karapace) over the handlers of v3."""
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -12,12 +13,16 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import (
+    AVRO_V2,
     BINARY_V2,
     JSON,
+    JSON_SCHEMA_V2,
     JSON_V2,
     MSGPACK,
     PLAIN_V1,
     PLAIN_V2,
+    PROTOBUF_V2,
+    WITH_SCHEMA_V2,
     content_type,
     media_type_error,
     negotiate,
@@ -27,7 +32,14 @@ from api.http.reads.batch_records import records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import fetch_batches
 from api.http.reads.partition_records import MAX_INT32, ReadQuery, fetch_query_of
-from api.http.reads.record_rendering import convert_records, records_packed, records_v2
+from api.http.reads.record_rendering import (
+    SchemaDataType,
+    convert_records,
+    decoded_records_v2,
+    records_packed,
+    records_v2,
+)
+from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import context_of, now_ms
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
@@ -43,13 +55,16 @@ from api.http.writes.records_v2 import (
     named_partitions,
     packed_content,
     packed_decoder,
+    schema_decoder,
 )
 from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
-from api.http.writes.v2_answers import offsets_reply
+from api.http.writes.schema_encoding import SchemaChoice, encode_v2, stored_bytes
+from api.http.writes.v2_answers import SchemaIds, offsets_reply
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
 from wire.record_batch import RecordFields
 
+_DATA_TYPES: Final[dict[str, SchemaDataType]] = {AVRO_V2: "AVRO", JSON_SCHEMA_V2: "JSONSCHEMA", PROTOBUF_V2: "PROTOBUF"}
 _encode: Final = msgspec.json.Encoder().encode
 _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 
@@ -133,13 +148,38 @@ async def post_records(request: web.Request) -> web.StreamResponse:
         redirect_to_leader(context, request, topic, partition)
     form = content_type(request)
     body = await read_body(request, context.settings)
-    records, named = await _records(produce, form, body)
+    body_bytes = len(body)
+    schema_ids: SchemaIds = None, None
+    if form in WITH_SCHEMA_V2:
+        records, named, schema_ids = await _encoded_records(produce, form, body)
+        body_bytes += stored_bytes(records)
+    else:
+        records, named = await _records(produce, form, body)
     if partition is not None:
         for wanted in named:
             named_partition(partition, wanted)
         named = [partition] * len(records)
-    written = await write(produce, records, named, body_bytes=len(body))
-    return await offsets_reply(produce, written)
+    written = await write(produce, records, named, body_bytes=body_bytes)
+    return await offsets_reply(produce, written, schema_ids)
+
+
+async def _encoded_records(
+    produce: Produce, form: str, body: bytes
+) -> tuple[list[RecordFields], Sequence[int | None], SchemaIds]:
+    """As `_records`, for JSON that schemas encode."""
+    given = await json_guard.decode_records(schema_decoder, body, stored=STORED)
+    check_count(produce, len(given.records), "records")
+    fields = await fields_in_steps(given.records, json_content, now_ms())
+    client, choice = (
+        produce.context.node.schemas,
+        partial(SchemaChoice, produce.topic.name, data_type=_DATA_TYPES[form]),
+    )
+    of_keys = choice(is_key=True, schema_id=given.key_schema_id or None, text=given.key_schema or None)
+    of_values = choice(is_key=False, schema_id=given.value_schema_id or None, text=given.value_schema or None)
+    keys, key_id = await encode_v2(client, of_keys, [one[0] for one in fields])
+    values, value_id = await encode_v2(client, of_values, [one[1] for one in fields])
+    records = [(key, value, one[2], one[3]) for key, value, one in zip(keys, values, fields, strict=True)]
+    return records, named_partitions(given.records), (key_id, value_id)
 
 
 async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[RecordFields], Sequence[int | None]]:
@@ -157,7 +197,7 @@ async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[Recor
         packed = (await json_guard.decode_msgpack(packed_decoder, body)).records
         check_count(produce, len(packed), "records")
         return await fields_in_steps(packed, packed_content, now), [record.named_partition for record in packed]
-    raise media_type_error(form, JSON_V2, BINARY_V2, JSON, MSGPACK)
+    raise media_type_error(form, JSON_V2, BINARY_V2, *WITH_SCHEMA_V2, JSON, MSGPACK)
 
 
 async def get_records(request: web.Request) -> web.StreamResponse:
@@ -165,7 +205,7 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
-    media_type = negotiate(request, JSON_V2, BINARY_V2, MSGPACK)
+    media_type = negotiate(request, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
     query = query_of(request, ReadQuery)
     wanted = fetch_query_of(query, context.settings)
     if query.redirect:
@@ -175,6 +215,11 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     runs, next_offset = records_in(batches, max_records=query.max_records or MAX_INT32)
     if media_type == MSGPACK:
         body = _encode_msgpack(records_packed(runs, partition))
+    elif media_type in WITH_SCHEMA_V2:
+        found = await RecordDecoder(context.node.schemas, is_v2=True).decode_first(topic.name, runs, next_offset)
+        convert = partial(decoded_records_v2, topic=topic.name, partition=partition)
+        decoded, next_offset = convert_records(*found, (topic.name, partition), convert)
+        body = _encode(decoded)
     else:
         where, as_base64 = (topic.name, partition), media_type == BINARY_V2
         records, next_offset = convert_records(

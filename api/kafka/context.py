@@ -39,6 +39,7 @@ from broker.leadership_handover import LeadershipHandover
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
 from broker.replication.replica import Replica
+from broker.schemas.client import SchemaClient
 from broker.shares.service import Shares
 from broker.shares.sessions import ShareSessions
 from broker.transactions.host import TransactionHost
@@ -70,6 +71,7 @@ class KafkaNode(Protocol):
     shares: Shares
     transactions: TransactionHost
     participant: Participant
+    schemas: SchemaClient
     calls: BrokerCalls
     config: NodeConfig
     authorizer: Authorizer

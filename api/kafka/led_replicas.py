@@ -8,8 +8,9 @@ from collections.abc import Callable
 from uuid import UUID
 
 from broker.replication.replica import Replica
+from broker.schemas.validation import validation_of
 from metadata.image import Image, Topic
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import is_internal
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -30,11 +31,12 @@ def topic_by_id(image: Image, topic_id: UUID) -> Topic:
 
 
 class LedTopic:
-    __slots__ = ("_find", "_replicas", "is_internal", "topic")
+    __slots__ = ("_find", "_replicas", "is_internal", "topic", "validation")
 
     def __init__(self, topic: Topic, find: Callable[[UUID, int], Replica]) -> None:
         self.topic = topic
-        self.is_internal = topic.name in INTERNAL_TOPICS
+        self.is_internal = is_internal(topic)
+        self.validation = validation_of(topic)
         self._find = find
         self._replicas: dict[int, Replica] = {}
 

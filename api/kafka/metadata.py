@@ -28,7 +28,7 @@ from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin, gather
 from metadata.image import Endpoint, Image, Partition, Topic
 from metadata.requests import CreateTopicRequest
-from metadata.topic_names import INTERNAL_TOPICS, check_name
+from metadata.topic_names import INTERNAL_TOPICS, check_name, is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.metadata import (
@@ -199,8 +199,7 @@ class _TopicDescriptions:
         partitions = await self._pace.collect(
             self._partition(topic, index, state) for index, state in enumerate(topic.partitions)
         )
-        is_internal = topic.name in INTERNAL_TOPICS
-        return MetadataResponseTopic(0, topic.name, topic.topic_id, is_internal, partitions, self._operations)
+        return MetadataResponseTopic(0, topic.name, topic.topic_id, is_internal(topic), partitions, self._operations)
 
     def _partition(self, topic: Topic, index: int, state: Partition) -> MetadataResponsePartition:
         reachable = self._reachable

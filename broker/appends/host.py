@@ -9,6 +9,7 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.calls.broker_calls import BrokerCalls
 from broker.clock import Clock
 from broker.replication.replica import Replica
+from broker.schemas.client import SchemaClient
 from broker.transactions.participant import Participant
 from metadata.image import Broker, Image, Topic
 
@@ -22,6 +23,7 @@ class AppendHost(Protocol):
     clock: Clock
     participant: Participant
     purgatory: AsyncPurgatory
+    schemas: SchemaClient
 
     @property
     def image(self) -> Image: ...

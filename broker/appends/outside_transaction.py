@@ -13,10 +13,10 @@ from msgspec import Struct
 from broker.access.identity import Identity
 from broker.appends.clock_skew import correct_timestamps
 from broker.appends.host import AppendHost, HeldBytes
-from broker.batch_checks import check_if_long
 from broker.calls.messages import BrokerCall
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.event_log import logger
+from broker.schemas.validation import check_at_leader
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Broker, Topic
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
@@ -74,12 +74,12 @@ async def append_records(
     host: AppendHost, held: HeldBytes, call: AppendRecords
 ) -> Appended | _InvalidRecords | _UnexpectedOffset:
     """Answer the call as the leader."""
-    check_led_here(host, call.topic_id, call.partition, call.clients, Operation.WRITE)
+    topic = check_led_here(host, call.topic_id, call.partition, call.clients, Operation.WRITE)
     replica, batches, now_ms = host.replica(call.topic_id, call.partition), call.batches, host.clock.wall_ms()
     held.reserve(size_bytes := len(batches))
     try:
         correct_timestamps(batches, iterate_batches(batches), sent_ms=call.sent_ms, now_ms=now_ms)
-        checked = await check_if_long(batches, replica.log.config, now_ms=now_ms)
+        checked = await check_at_leader(host.schemas, topic, batches, replica.log.config, now_ms=now_ms)
         appended = await replica.append(
             batches, acks=call.acks, timeout_ms=call.timeout_ms, expected_offset=call.expected_offset, checked=checked
         )

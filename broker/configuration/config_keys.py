@@ -33,7 +33,7 @@ from metadata.broker_settings import (
     WANTED_VOTERS,
 )
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.topic_configs import MIRROR_SOURCE, TAKES_DEAD_LETTERS, TOPIC_CONFIGS, TopicConfig, canonical
+from metadata.topic_configs import TOPIC_CONFIGS, WITHOUT_BROKER_KEY, TopicConfig, canonical
 
 # fmt: off
 _COMBINED: Final = (  # `config_rules.py` combines them into fields
@@ -160,7 +160,7 @@ _COARSE: Final = {  # keys with another unit than the topic's setting
 
 def _topic_default_keys(config: TopicConfig) -> Iterator[Key]:
     """The keys of the default for a topic's setting."""
-    if config.name in (MIRROR_SOURCE, TAKES_DEAD_LETTERS):
+    if config.name in WITHOUT_BROKER_KEY:
         return
     for name, factor in _COARSE.get(config.name, {}).items():
         parse = Integer(config.minimum, MAX_INT32, factor)
@@ -254,7 +254,7 @@ zookeeper.max.in.flight.requests zookeeper.session.timeout.ms zookeeper.set.acl
 KAFKA_ONLY_KEYS: Final = {
     *_KAFKA_NAMES.split(),
     *DYNAMIC_SETTINGS,
-    *(one.broker_key for one in TOPIC_CONFIGS.values() if one.name not in (MIRROR_SOURCE, TAKES_DEAD_LETTERS)),
+    *(one.broker_key for one in TOPIC_CONFIGS.values() if one.name not in WITHOUT_BROKER_KEY),
 } - KEYS.keys()
 KAFKA_ONLY_PREFIXES: Final = ("listener.name.", "ssl.", "sasl.", "confluent.", "group.", "share.", "remote.log.")
 

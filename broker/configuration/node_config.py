@@ -151,8 +151,8 @@ class NodeConfig:
     )
     schema_registry_url: str = setting(
         "schema.registry.url", http_url, "",
-        "A schema registry, with which the console shows Avro: `https://user:password@host:8081`, or without a user. "
-        "Write a `%` of the password as `%25`.",
+        "Another schema registry to use instead of the cluster's own: `https://user:password@host:8081`, or without a "
+        "user. Write a `%` of the password as `%25`.",
         default_text="none", kind=HIDDEN,
     )
     http_header_timeout_ms: int = setting(  # limits how long a slow-loris client holds a connection

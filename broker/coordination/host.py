@@ -99,15 +99,18 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     # ---- finding the coordinator
 
+    def _topic_in(self, image: Image) -> Topic | None:
+        return image.topic(self._topic.name)
+
     def partition_of(self, key: str) -> int | None:
         """The key's partition of the topic; None without the topic."""
-        topic = self._image().topic(self._topic.name)
+        topic = self._topic_in(self._image())
         return None if topic is None else key_hash(key) % len(topic.partitions)
 
     def coordinator_of(self, key: str) -> Broker:
         """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE)."""
         image = self._image()
-        topic = image.topic(self._topic.name)
+        topic = self._topic_in(image)
         if topic is None:
             raise _not_available_error(f"there is no topic {self._topic.name} yet")
         broker = self._context.presumed_leader(image, topic, key_hash(key) % len(topic.partitions))
@@ -117,7 +120,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     @property
     def has_topic(self) -> bool:
-        return self._image().topic(self._topic.name) is not None
+        return self._topic_in(self._image()) is not None
 
     async def make_topic(self) -> None:
         """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason unless the image has it."""
@@ -178,7 +181,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         """Stop shards whose partition has another leader, and start those of newly led partitions."""
-        topic = image.topic(self._topic.name)
+        topic = self._topic_in(image)
         if topic is None:
             for shard in self._shards.values():
                 shard.resign()
@@ -208,7 +211,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     def _leads_by_image(self, partition: int) -> bool:
         image = self._image()
-        topic = image.topic(self._topic.name)
+        topic = self._topic_in(image)
         if topic is None or partition >= len(topic.partitions):
             return False
         leader = image.leader_of(topic, partition)
@@ -239,7 +242,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     def _start_shard(self, partition: int) -> None:
         """Start a shard for a partition that this broker leads in a new epoch."""
-        topic = self._image().topic(self._topic.name)
+        topic = self._topic_in(self._image())
         if topic is None or self._is_closing or not self._leads_by_image(partition):
             return
         try:

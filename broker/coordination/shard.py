@@ -98,6 +98,7 @@ class Shard(ABC, Generic[Core]):
         self._write_timeout_ms = write_timeout_ms
         self.is_loaded = False
         self.is_over = False
+        self.has_lost_records = False
         self._last_failure = ErrorCode.NONE
         self._context = context
         self._calls = itertools.count(1)
@@ -151,6 +152,7 @@ class Shard(ABC, Generic[Core]):
             found = self.replica.fetch_now(offset, max_bytes=READ_BYTES).slice
         except DamagedRangeError as damaged:
             logger().error(self.events.lost, log=self.replica.name, reason=str(damaged))
+            self.has_lost_records = True
             return damaged.next_offset
         for batch in iterate_batches(found.data):
             for key, value in self._changes_of(batch).items():
@@ -170,6 +172,7 @@ class Shard(ABC, Generic[Core]):
         except RefusedError as refused:
             log, offset = self.replica.name, batch.base_offset
             logger().error(self.events.invalid_batch, log=log, offset=offset, reason=refused.message)
+            self.has_lost_records = True
             return []
 
     def _load(self, records: list[tuple[bytes, bytes]]) -> None:
@@ -179,6 +182,7 @@ class Shard(ABC, Generic[Core]):
                 self._load_record(key, value, now)
             except DecodeError as error:
                 logger().error(self.events.invalid_record, log=self.replica.name, key=key[:80].hex(), reason=str(error))
+                self.has_lost_records = True
 
     async def wait_until_written(self) -> int:
         """Wait until all records now in the log have taken effect; returns the offset after them.

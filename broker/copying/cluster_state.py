@@ -18,7 +18,7 @@ from metadata.access.access_state import AccessControl
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.image import Image, Topic
 from metadata.topic_configs import MIRROR_SOURCE, in_force
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import is_internal
 
 
 async def cluster_state(
@@ -26,7 +26,7 @@ async def cluster_state(
 ) -> Checkpoint:
     """A checkpoint with number 0 and empty partitions. `control`: the mode that the node applies."""
     access = image.access
-    topics = (one for one in image.topics.values() if one.name not in INTERNAL_TOPICS)
+    topics = (one for one in image.topics.values() if not is_internal(one))
     groups = ((group_id, tuple(committed)) for group_id, committed in offsets.items())
     return Checkpoint(
         number=0,

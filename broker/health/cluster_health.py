@@ -26,7 +26,7 @@ from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import Image, Partition, Topic
 from metadata.locations import Locations, location_of, spread_of
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import is_internal
 
 NAMED_MAX: Final = 5
 """How many partitions a reason names; the lists have all."""
@@ -79,7 +79,7 @@ def health_of(
     full_disks = known_full_disks(troubles, view)
     stores = known_store_reports(troubles, view)
     found = _Survey(image, troubles, {disk.broker_id for disk in full_disks})
-    for topic in sorted(image.topics.values(), key=lambda topic: (topic.name in INTERNAL_TOPICS, topic.name)):
+    for topic in sorted(image.topics.values(), key=lambda topic: (is_internal(topic), topic.name)):
         minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
         for index, partition in enumerate(topic.partitions):
             found.look_at(topic, index, partition, minimum)

@@ -11,10 +11,10 @@ from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
-from msgspec import Struct
+from msgspec import Raw, Struct, msgpack
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, PartitionCopy, TopicCopy, create_checkpoint, read_checkpoint
+from archive.checkpoints import SCHEMAS, Checkpoint, PartitionCopy, TopicCopy, create_checkpoint, read_checkpoint
 from archive.folder_store import FolderStore
 from archive.names import TOPICS_PREFIX, parse_key
 from archive.store import StoreError
@@ -217,6 +217,7 @@ class Checkpoints:
             await collect((group, [one for one in all_ if one.topic in same]) for group, all_ in offsets.items())
         )
         checkpoint = await self._checkpoint_of(image, offsets, answered, number=previous.number + 1, token=token)
+        checkpoint = await self._with_schemas(checkpoint, previous.number)
         await publish(context, self._ownership, checkpoint, is_new_store=False)
         self.on_checkpoint()
         written = _summary(checkpoint, has_stale_groups=has_stale_groups)
@@ -232,6 +233,19 @@ class Checkpoints:
                 return await collect_all_offsets(self._context.image, self._context.coordinators.calls)
             await asyncio.sleep(OFFSETS_PAUSE_S)
         return None
+
+    async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
+        """They are read after the records, so each record has its schema. Without an answer those before stay."""
+        host = self._context.coordinators.schema_host
+        if not host.has_topic:
+            return checkpoint
+        try:
+            section = {SCHEMAS: Raw(msgpack.encode(await host.client.export()))}
+        except (RefusedError, OutcomeUnknownError) as error:
+            logger().warning("checkpoint repeats earlier schemas", reason=error.message)
+            sections = (await read_checkpoint(self._ownership.store, previous_number)).sections
+            section = {SCHEMAS: sections[SCHEMAS]} if SCHEMAS in sections else {}
+        return replace(checkpoint, sections={**checkpoint.sections, **section})
 
     async def _store_tails(self) -> set[Key]:
         async def ask(broker_id: int) -> list[Key]:

@@ -110,7 +110,7 @@ class Replica(ReplicaRole):
                 raise fault
             appended = log.append(buffer, batches, leader_epoch=leader.leader_epoch, now_ms=now_ms)
         except RefusedError as refused:
-            if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
+            if refused.code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS):  # producers retry these
                 self._note_refused(buffer)
             raise self._context.as_client_error(refused, self.name) from None
         except OSError as error:

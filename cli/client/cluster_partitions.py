@@ -3,7 +3,7 @@
 A topic, partition or broker that does not exist raises Failure, before a command changes anything.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
@@ -17,6 +17,7 @@ Row = dict[str, Any]
 PARTITIONS: Final = f"{CLUSTER}/partitions"
 PAGE: Final = 10_000
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
+SCHEMAS_TOPIC: Final = "__schemas"
 """As in metadata/topic_names.py, which is slow to import."""
 internal_option = click.option("--internal", is_flag=True, help="Include internal topics.")
 
@@ -114,8 +115,21 @@ def reassignments(client: HttpClient) -> dict[tuple[str, int], Row]:
 def list_topics(client: HttpClient, *, internal: bool) -> list[Row]:
     """The topics, sorted by name."""
     found = [without_links(topic) for topic in client.get_list(f"{CLUSTER}/topics")]
-    listed = [topic for topic in found if internal or topic["topic_name"] not in INTERNAL_TOPICS]
+    listed = [topic for topic in found if internal or not is_internal(topic)]
     return sorted(listed, key=lambda topic: str(topic["topic_name"]))
+
+
+def is_internal(topic: Row) -> bool:
+    return bool(topic.get("is_internal")) or topic["topic_name"] in INTERNAL_TOPICS
+
+
+def internal_among(client: HttpClient, names: Iterable[str]) -> set[str]:
+    """The internal topics among existing ones. Only a node knows whether a topic is the log of the schema registry."""
+    return {
+        name
+        for name in set(names)
+        if name in INTERNAL_TOPICS or (name.startswith(SCHEMAS_TOPIC) and client.get(topic_path(name))["is_internal"])
+    }
 
 
 def topic_path(topic: str) -> str:

@@ -31,6 +31,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.cluster_state import keep_topics, read_cluster_state, select_topics
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
+from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import Progress, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from wire.identifiers import uuid_to_text
@@ -61,6 +62,7 @@ async def back_up(client: HttpClient, store: Store, pattern: re.Pattern[str] | N
     if any(failure.exit_code is ExitCode.NOT_FOUND for failure in run.failures.values()):
         existing = {topic.topic_id for topic in read_cluster_state(client, is_whole=pattern is None).topics}
         checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id in existing or not topic.stale_partitions)
+    checkpoint = with_schemas(client, checkpoint, is_whole=pattern is None)
     if not await create_checkpoint(store, checkpoint):
         raise Failure(f"another backup has just written checkpoint {state.number} in {store.url}", ExitCode.CONFLICT)
     with contextlib.suppress(StoreError):  # its number is used up, so the next backup ignores it

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, TopicCopy, decode_checkpoint
+from archive.checkpoints import SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
@@ -40,9 +40,10 @@ def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]
 
 
 def select_topics(checkpoint: Checkpoint, pattern: re.Pattern[str] | None) -> Checkpoint:
-    """What `--topics` selects: the topics whose whole name matches, with their offsets; without it, everything."""
+    """What `--topics` selects: the topics whose whole name matches, with offsets and schemas; without it, all."""
     if pattern is None:
         return keep_topics(checkpoint, lambda _: True)
+    sections = {name: section for name, section in checkpoint.sections.items() if name == SCHEMAS}
     return replace(
-        keep_topics(checkpoint, lambda one: pattern.fullmatch(one.name)), settings={}, access=None, sections={}
+        keep_topics(checkpoint, lambda one: pattern.fullmatch(one.name)), settings={}, access=None, sections=sections
     )

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from archive.checkpoints import GROUP_SETTINGS, AccessCopy, Checkpoint, group_settings_of
+from archive.checkpoints import GROUP_SETTINGS, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
@@ -24,7 +24,7 @@ from metadata.access.acls import Acl
 from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
 
-KNOWN_SECTIONS: Final = frozenset({GROUP_SETTINGS})
+KNOWN_SECTIONS: Final = frozenset({SCHEMAS, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
 _STRICTNESS: Final = (None, AccessControl.OFF, AccessControl.REPORT, AccessControl.ON)
 

@@ -17,8 +17,10 @@ from cli.copying import state_restore
 from cli.copying.checkpoint_choice import check_files
 from cli.copying.checkpoint_texts import lines_text, names_text, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
+from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
+from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -43,10 +45,12 @@ async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, ch
     await check_files(store, copied, reads_objects=False)
     topics = TopicRestore(client, store, copied, choices)
     await topics.check()
+    schemas = schemas_to_restore(client, checkpoint)
     groups = _without_present_offsets(checkpoint, present)
     _confirm(client, store, groups)
     await state_restore.restore_access(client, checkpoint.access, present.access)
     await state_restore.restore_settings(client, checkpoint, present, has_store=True)
+    import_copy(client, schemas)
     _send(client, "adopt", adoption)
     await topics.write_records()
     problems = await state_restore.restore_groups(client, groups)

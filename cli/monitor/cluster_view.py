@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from cli.client.bootstrap import Server, servers
-from cli.client.cluster_partitions import INTERNAL_TOPICS, Row, list_brokers
+from cli.client.cluster_partitions import INTERNAL_TOPICS, SCHEMAS_TOPIC, Row, list_brokers
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.client.node_servers import add_nodes, node_servers
 from cli.monitor.feed import Feed
@@ -124,7 +124,12 @@ class ClusterView:
         }
 
     def _topic_rows(self, known: Sequence[NodeRates]) -> list[Row]:
-        names = {name for found in known for name in found.topics if self._internal or name not in INTERNAL_TOPICS}
+        names = {
+            name
+            for found in known
+            for name in found.topics
+            if self._internal or name not in (*INTERNAL_TOPICS, SCHEMAS_TOPIC)
+        }
         sums = {name: total(found.topics[name] for found in known if name in found.topics) for name in names}
         busiest = sorted(sums, key=lambda name: (-sums[name].bytes_in - sums[name].bytes_out, name))
         return [{"topic_name": name, **_traffic(sums[name])} for name in busiest[:LISTED_MAX]]

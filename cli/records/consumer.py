@@ -6,17 +6,21 @@ Invariants: only records within the range are returned; a position moves only pa
 the cluster has deleted or lost, which is reported. Positions are not stored, since there is no group.
 """
 
+import json
 import time
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import Point, Span
+
+if TYPE_CHECKING:
+    from cli.records.decoded_records import DecodedRecords
 
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
@@ -49,6 +53,7 @@ class TopicConsumer:
         *,
         waits: bool,
         isolation: str = READ_COMMITTED,
+        decoded: "DecodedRecords | None" = None,
     ) -> None:
         """`waits`: wait for records up to the span's end; otherwise read only existing records."""
         self.topic = topic
@@ -61,6 +66,7 @@ class TopicConsumer:
         self._span = span
         self._waits = waits
         self._isolation = isolation
+        self._decoded = decoded
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
         self._floors: dict[int, int] = {}  # the first offset to return
@@ -116,7 +122,7 @@ class TopicConsumer:
                 backlogs[partition] = unread
         total = sum(backlogs.values())
         self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
-        return list(backlogs) if self._fetches_batches else []
+        return list(backlogs) if self._fetches_batches and self._decoded is None else []
 
     def _fetch_batches(self, partition: int) -> Iterator[ConsumedRecords]:
         from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
@@ -151,11 +157,21 @@ class TopicConsumer:
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": POLL_BYTES,
         }
-        path = self._address("-/records:consume", timeout=wait_ms or 0)
+        decoded, body = self._decoded, json.dumps(request).encode()
+        path = self._address(
+            "-/records:consume", timeout=wait_ms or 0, **({} if decoded is None else {"format": "schema"})
+        )
         try:
             wait_s, retry = (wait_ms or 0) / 1000, wait_ms is not None
-            answer = self._client.send(
-                "POST", path, request, repeatable=True, retry=retry, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S
+            answer = self._client.request(
+                "POST",
+                path,
+                body=body,
+                headers={"Content-Type": "application/json"},
+                repeatable=True,
+                retry=retry,
+                wait_s=wait_s,
+                attempt_s=wait_s + ATTEMPT_S,
             )
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition_id" in failure.document:
@@ -168,9 +184,10 @@ class TopicConsumer:
                 raise
             return []
         pulled: list[ConsumedRecords] = []
-        for part in answer["partition_data_list"]:
+        parse = parse_records if decoded is None else decoded.parse
+        for part in (answer.document() if decoded is None else decoded.document(answer.body))["partition_data_list"]:
             if "records" in part:
-                records = parse_records(self.topic, part["partition_id"], part["records"])
+                records = parse(self.topic, part["partition_id"], part["records"])
                 pulled.append(self._take(records, part["next_offset"]))
                 self._readable_ends[records.partition] = self._readable_end(
                     part, "high_watermark", "last_stable_offset"

@@ -9,12 +9,15 @@ import contextlib
 import os
 import secrets
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.consumer import READ_COMMITTED
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
+
+if TYPE_CHECKING:
+    from cli.records.decoded_records import DecodedRecords
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
 """After this time other members get the partitions of a consumer that was killed or whose output is blocked."""
@@ -40,9 +43,11 @@ class GroupConsumer:
         reset: str,
         notice: Notice,
         isolation: str = READ_COMMITTED,
+        decoded: "DecodedRecords | None" = None,
     ) -> None:
         """`reset`: where to start without a committed offset, `earliest` or `latest`."""
         self.lost_records = 0
+        self._decoded = decoded
         self._client = client
         self._group_id = group_id
         self._topics = list(topics)
@@ -73,10 +78,11 @@ class GroupConsumer:
             self._join()
         self._is_printed = False  # the new records are not, even if the answer is lost
         bound = "" if max_records is None else f"&max_records={max_records}"
-        path = f"{self._path}/records?format=auto&timeout={wait_ms}&max_bytes={POLL_BYTES}{bound}"
+        form, parse = ("auto", parse_records) if self._decoded is None else ("schema", self._decoded.parse)
+        path = f"{self._path}/records?format={form}&timeout={wait_ms}&max_bytes={POLL_BYTES}{bound}"
         wait_s = wait_ms / 1000
         try:
-            answer = self._client.request("GET", path, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S).document()
+            answer = self._client.request("GET", path, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S)
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition" in failure.document:
                 self._skip_damaged(failure.document)
@@ -90,8 +96,9 @@ class GroupConsumer:
                 raise
             self._discard_instance(failure.message)  # a new instance gets the records of the lost answer again
             return []
-        parts = [part for part in answer["partition_data_list"] if part["records"]]
-        pulled = [parse_records(part["topic_name"], part["partition_id"], part["records"]) for part in parts]
+        document = answer.document() if self._decoded is None else self._decoded.document(answer.body)
+        parts = [part for part in document["partition_data_list"] if part["records"]]
+        pulled = [parse(part["topic_name"], part["partition_id"], part["records"]) for part in parts]
         if not pulled:
             self.mark_printed()
             with contextlib.suppress(Failure):  # the next reader starts here, not at a later end

@@ -22,6 +22,10 @@ Contents = Sequence[bytes | None]
 Headers = Sequence[tuple[str, bytes | None]]
 
 
+class JsonBytes(bytes):
+    """A key or value that a node has decoded: a JSON document has it as JSON, not as text."""
+
+
 class ConsumedRecord(NamedTuple):
     """A record read from the cluster."""
 
@@ -168,6 +172,8 @@ def json_documents(records: ConsumedRecords, separator: str) -> bytes:
 def _json_texts(contents: Contents) -> list[str]:
     if contents.count(None) == len(contents):
         return ["null"] * len(contents)
+    if JsonBytes in map(type, contents):
+        return [one.decode() if isinstance(one, JsonBytes) else json_text(json_value(one)) for one in contents]
     try:
         return list(map(encode_basestring, map(bytes.decode, cast("Sequence[bytes]", contents))))
     except (TypeError, UnicodeDecodeError):  # a null, or bytes that are no text

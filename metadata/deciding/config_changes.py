@@ -20,7 +20,7 @@ from metadata.deciding.stored_topics import check_new_configs
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
-from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, TAKES_DEAD_LETTERS, ConfigType
+from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, WITHOUT_BROKER_KEY, ConfigType
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -129,7 +129,7 @@ def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> Alte
 
 def check_topic_settings(image: Image, names: Collection[str]) -> None:
     """Refuse a topic's setting that some node of the cluster might not know."""
-    for name in (MIRROR_SOURCE, TAKES_DEAD_LETTERS):
+    for name in sorted(WITHOUT_BROKER_KEY):
         if name in names:
             check_setting(image, name, OPERATIONS_METADATA_VERSION)
 

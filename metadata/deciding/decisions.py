@@ -71,7 +71,14 @@ from metadata.requests import (
     SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
-from metadata.topic_names import check_name, check_name_is_free, check_not_internal
+from metadata.topic_names import (
+    SCHEMAS_TOPIC,
+    check_name,
+    check_name_is_free,
+    check_not_internal,
+    is_schema_log,
+    new_schema_log,
+)
 from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
@@ -135,7 +142,10 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     check_name(request.name)
     if not request.internal:
         check_not_internal(request.name, "create")
-    check_name_is_free(context.image, request.name)
+    topic_id, name = request.topic_id or context.new_id, request.name
+    if request.internal and name == SCHEMAS_TOPIC:
+        topic_id, name = new_schema_log(context.image, topic_id)
+    check_name_is_free(context.image, name)
     defaults = context.topic_defaults
     set_configs = topic_config_changes(request.configs, lambda name: topic_configs.in_force(name, {}, defaults)).to_set
     check_topic_settings(context.image, set_configs)
@@ -145,10 +155,10 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
         _check_counts_agree(request, request.replicas_assignments)
         assignments = _requested_assignments(request.replicas_assignments, context)
     command = CreateTopic(
-        topic_id=request.topic_id or context.new_id,
-        name=request.name,
+        topic_id=topic_id,
+        name=name,
         assignments=assignments,
-        configs=new_topic_configs(request.name, set_configs, context),
+        configs=set_configs if is_schema_log(topic_id) else new_topic_configs(request.name, set_configs, context),
     )
     if request.replicas_assignments is None and _requested_factor(request, context) == GROWING:
         command = _as_growing(command, context)
@@ -318,13 +328,13 @@ def _assignment_problem(replicas: tuple[int, ...], factor: int, context: Decisio
 
 def _delete_topic(request: DeleteTopicRequest, image: Image) -> Command:
     topic = find_topic(image, name=request.name, topic_id=request.topic_id)
-    check_not_internal(topic.name, "delete")
+    check_not_internal(topic.name, "delete", topic.topic_id)
     return DeleteTopic(topic_id=topic.topic_id)
 
 
 def _create_partitions(request: CreatePartitionsRequest, context: DecisionContext) -> Command | AdminAnswer:
     topic = find_topic_by_name(context.image, request.name)
-    check_not_internal(topic.name, "add partitions to")
+    check_not_internal(topic.name, "add partitions to", topic.topic_id)
     count = len(topic.partitions)
     _check_partitions_count(request.partitions_count, context.policy)
     if request.partitions_count <= count:

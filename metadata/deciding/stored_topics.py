@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from metadata.deciding.decision_context import DecisionContext
 from metadata.image import OPERATIONS_METADATA_VERSION, Topic
 from metadata.remote.topic_rules import STORAGE_ENABLE, check_settings, compaction_refusal, is_compacted, is_stored
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import INTERNAL_TOPICS, is_schema_log
 from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -20,6 +20,8 @@ def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionCo
 
 
 def check_new_configs(topic: Topic, configs: Mapping[str, str], context: DecisionContext) -> None:
+    if is_stored(configs) and is_schema_log(topic.topic_id):
+        raise _refusal(f"{topic.name} is internal, and checkpoints have what a restore needs of it")
     _check(topic.name, topic.configs, configs, context)
     defaults = context.topic_defaults
     becomes_compacted = is_compacted(configs, defaults) and not is_compacted(topic.configs, defaults)

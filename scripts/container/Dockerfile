@@ -17,10 +17,11 @@ COPY cli cli
 COPY kraft kraft
 COPY logstore logstore
 COPY metadata metadata
+COPY schemas schemas
 COPY wire wire
 RUN pip wheel --no-cache-dir --no-deps --wheel-dir /wheel . \
     && python -m venv --without-pip /opt/kraft \
-    && pip --python /opt/kraft/bin/python install --no-cache-dir "$(ls /wheel/*.whl)[s3]" \
+    && pip --python /opt/kraft/bin/python install --no-cache-dir "$(ls /wheel/*.whl)[protobuf,s3]" \
     && /opt/kraft/bin/kraft shims
 
 FROM ${PYTHON}

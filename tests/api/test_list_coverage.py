@@ -14,6 +14,7 @@ ANSWERED_IN_STEPS = """
     /consumer-groups/{group}/lags /consumer-groups/{group}/offsets /consumer-groups/{group}/offsets:commit
     /consumer-groups/{group}/offsets:reset /consumer-groups/{group}/offsets:delete
     /share-groups /share-groups/{group} /share-groups/{group}/offsets:reset
+    /subjects /schemas/ids/{schema_id}/subjects /schemas/ids/{schema_id}/versions
 """
 ANSWERED_UP_TO_A_LIMIT = """
     /records:batch /topics/{topic}/records:batch /topics/{topic}/records /topics/{topic}/records:stream
@@ -26,6 +27,10 @@ ANSWERED_UP_TO_A_LIMIT = """
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
     /share-groups/{group}/records:acquire /share-groups/{group}/records:acknowledge
+    /schemas /schemas/ids/{schema_id} /schemas/guids/{guid} /subjects/{subject} /subjects/{subject}/metadata
+    /subjects/{subject}/versions /subjects/{subject}/versions/{version} /schemas:export /topics/{topic}/records:encode
+    /subjects/{subject}/versions/{version}/referencedby /compatibility/subjects/{subject}/versions
+    /compatibility/subjects/{subject}/versions/{version}
 """
 SHORT_ANSWERS = """
     /users:restore /share-groups/{group}/offsets:restore /quorum/voters/{broker_id}
@@ -35,6 +40,7 @@ SHORT_ANSWERS = """
     /brokers /brokers/{broker_id} /brokers/-/configs /brokers/{broker_id}/configs /brokers/{broker_id}/configs/{config}
     /broker-configs /broker-configs/{config} /brokers/-/rates /brokers/{broker_id}/rates /brokers/-/log-directories
     /brokers/-/versions /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
+    /schemas/types /contexts /associations/resources/{namespace}/{resource}
 """
 """Lists of brokers, replicas, settings or samples."""
 APIS_WITH_LISTS_ONLY_IN_ANSWERS = {"ApiVersions", "SaslHandshake", "DescribeCluster", "DescribeAcls"}

@@ -54,7 +54,7 @@ def test_every_topic_setting_of_kafka_is_taken():
         message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms min.insync.replicas preallocate
         remote.log.copy.disable remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms
         segment.bytes segment.index.bytes segment.jitter.ms segment.ms unclean.leader.election.enable"""
-    assert set(kafkas.split()) == set(TOPIC_CONFIGS) - {topic_configs.MIRROR_SOURCE, topic_configs.TAKES_DEAD_LETTERS}
+    assert set(kafkas.split()) == set(TOPIC_CONFIGS) - topic_configs.WITHOUT_BROKER_KEY
 
 
 def test_a_setting_without_effect_says_so():

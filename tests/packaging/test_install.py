@@ -16,7 +16,7 @@ import pytest
 
 from tests.packaging.wheels import PROJECT, build_wheel, pip, run
 
-PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "wire"}
+PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "schemas", "wire"}
 DEPENDENCIES = sysconfig.get_path("purelib")
 
 

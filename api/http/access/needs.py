@@ -19,6 +19,10 @@ class Place(Enum):
     """The request may create one on its way: the handler calls `Rights.check_creation` then."""
     ANSWER = auto()
     """The request names none: the handler leaves out what `Rights.may_see` hides."""
+    SUBJECT = auto()
+    """The topic that the subject in the path follows. Checked before the handler runs."""
+    SCHEMA = auto()
+    """The topic of any subject that has the schema or refers to it: the handler calls `Rights.require`."""
     ANY = auto()
     """One resource of the type is enough, whatever its name (KIP-679)."""
 
@@ -68,6 +72,10 @@ WRITE_ATOMICALLY: Final = (
     Need(Operation.READ, ResourceType.GROUP, Place.OFFSETS),
     topic(Operation.READ, Place.OFFSETS),
 )
+DESCRIBE_SUBJECT: Final = (topic(Operation.DESCRIBE, Place.SUBJECT),)
+REGISTER_SCHEMA: Final = (topic(Operation.WRITE, Place.SUBJECT),)
+ALTER_SUBJECT: Final = (topic(Operation.ALTER_CONFIGS, Place.SUBJECT),)
+DESCRIBE_SCHEMA: Final = (topic(Operation.DESCRIBE, Place.SCHEMA),)
 SEE_TOPICS: Final = (topic(Operation.DESCRIBE, Place.ANSWER),)
 SEE_TOPIC_CONFIGS: Final = (topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER),)
 SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER, or_on_cluster=Operation.DESCRIBE),)

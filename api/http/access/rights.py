@@ -16,6 +16,7 @@ from broker.access.identity import ANONYMOUS
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_rules import ALLOWED_BY
 from metadata.access.acls import CLUSTER_NAME, OPERATIONS, ResourceType
+from schemas.subjects import DEFAULT_CONTEXT, topic_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -50,6 +51,11 @@ class Rights:
         return self._login.identity
 
     @property
+    def is_unlimited(self) -> bool:
+        """Whether access control is off."""
+        return self._authorizer.is_off
+
+    @property
     def login_ends_in_s(self) -> float | None:
         """Seconds until the login ends by itself; None if it does not."""
         ends_at_s = self._login.ends_at_s
@@ -63,9 +69,11 @@ class Rights:
         for need in self._needs:
             if need.place is Place.PATH:
                 name = PARAMETERS.get(need.resource_type)
-                self._require(need, CLUSTER_NAME if name is None else parameter(name))
+                self.require(need, CLUSTER_NAME if name is None else parameter(name))
+            elif need.place is Place.SUBJECT:
+                self.require(need, topic_of(parameter("subject").removeprefix(DEFAULT_CONTEXT)))
             elif need.place is Place.ANY:
-                self._require(need, "")
+                self.require(need, "")
         if self.identity.principal == ANONYMOUS and all(need.place is Place.ANSWER for need in self._needs):
             self._check_sees_any()
 
@@ -79,7 +87,7 @@ class Rights:
         assert needs, f"the route declares no need for a {resource_type.name} that its body names"
         for name in dict.fromkeys(names):
             for need in needs:
-                self._require(need, name, is_named=are_named)
+                self.require(need, name, is_named=are_named)
 
     def check_offsets(self, group_id: str, topics: Iterable[str]) -> None:
         """Refuse the `offsets` of a body, unless the client may commit them."""
@@ -88,12 +96,12 @@ class Rights:
         assert needs, "the route declares no need for offsets"
         for need in needs:
             for name in names[need.resource_type]:
-                self._require(need, name)
+                self.require(need, name)
 
     def check_creation(self, name: str) -> None:
         """Refuse a request that must create this resource, unless the client may."""
         (need,) = (need for need in self._needs if need.place is Place.CREATED)
-        self._require(need, name)
+        self.require(need, name)
 
     def may_see(self, resource_type: ResourceType, name: str) -> bool:
         """Whether an answer may contain this resource."""
@@ -126,7 +134,7 @@ class Rights:
                 self._unchecked_path = None
                 self.check_path(parameter)
             for need, name in self._granted:
-                self._require(need, name)
+                self.require(need, name)
 
     def _check_sees_any(self) -> None:
         """Refuse a list to an anonymous client for which it is always empty: it has most likely forgotten to log in."""
@@ -135,7 +143,8 @@ class Rights:
             if self._login.challenge and not any(self._has(one, "", logs_refusal=False) for one in enough):
                 raise self._refusal(need, "")
 
-    def _require(self, need: Need, name: str, *, is_named: bool = True) -> None:
+    def require(self, need: Need, name: str, *, is_named: bool = True) -> None:
+        """Refuse the request unless the client has this right, whatever the route needs."""
         logs_refusal = need.is_reported or self._authorizer.control is AccessControl.ON
         if not self._has(need, name, logs_refusal=logs_refusal):
             raise self._refusal(need, name if is_named else "")

@@ -12,20 +12,21 @@ from aiohttp import web
 
 from api.http.access.rights import client_rights
 from api.http.atomic.atomic_write import AtomicWrite
-from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, parse_batch
+from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, SchemaAtomicBatch, parse_batch
 from api.http.atomic.offsets import CommitConsumed, commit_consumed
 from api.http.atomic.plan import has_long_keys
 from api.http.atomic.receipts import successes_of
 from api.http.atomic.transactional_ids import TransactionalIds
 from api.http.consumers.instances import Instances
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
+from api.http.protocol.errors import RECORD_ERRORS, RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
-from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry
+from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry, fields_of
 from api.http.writes.request_writes import produce_route
+from api.http.writes.schema_encoding import encode_records, stored_bytes
 from broker.appends.in_transaction import wait_until_stable
 from broker.appends.retries import Retries
 from broker.appends.transaction_calls import (
@@ -67,18 +68,32 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     body = await read_body(request, context.settings)
     batch = await parse_batch(body, entries_max=context.settings.batch_entries_max)
     _check_rights(batch)
+    body_bytes = len(body) + (await _encode_by_schemas(context, batch) if isinstance(batch, SchemaAtomicBatch) else 0)
     deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
     retries = Retries(lambda: context.is_draining or request.transport is None or request.transport.is_closing())
     write = AtomicWrite(context, request.app[TRANSACTIONAL_IDS], batch, client_rights().identity.principal, retries)
     try:
         async with asyncio.timeout_at(deadline_s):
-            receipt = await write.run(body_bytes=len(body), transaction_timeout_ms=query.transaction_timeout)
+            receipt = await write.run(body_bytes=body_bytes, transaction_timeout_ms=query.transaction_timeout)
     except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
         raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
     successes = await in_thread_if(has_long_keys(batch.entries), partial(successes_of, context, batch, receipt))
     is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
     is_repeat = write.outcome is not Outcome.WRITTEN
     return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))
+
+
+async def _encode_by_schemas(context: Context, batch: AtomicBatch) -> int:
+    """Return the size of the encoded keys and values."""
+    try:
+        errors = await encode_records(context.node.schemas, batch.entries, [one.topic_name for one in batch.entries])
+    except ApiError as error:
+        raise _as_api_error(error, batch, Outcome.NOT_WRITTEN, "") from None
+    if errors:
+        first = errors[min(errors)]
+        first.details[RECORD_ERRORS] = [{"index": index, "message": errors[index].message} for index in sorted(errors)]
+        raise first
+    return stored_bytes(fields_of(batch.entries, 0))
 
 
 def _check_rights(batch: AtomicBatch) -> None:

@@ -3,15 +3,22 @@
 from typing import Annotated, Final
 
 import msgspec
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import BATCH, ApiError, bad_request
+from api.http.protocol.errors import BATCH, ApiError, SchemaDataError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.query import Query
 from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
-from api.http.writes.records_v3 import STORED, EntryId, ProduceBatchResponseSuccessEntry, ProduceRequest, RecordV3
+from api.http.writes.records_v3 import (
+    STORED,
+    EntryId,
+    ProduceBatchResponseSuccessEntry,
+    ProduceRequest,
+    RecordV3,
+    SchemaData,
+)
 from api.http.writes.request_writes import TIMEOUT_MS_MAX
 from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS
 
@@ -79,6 +86,15 @@ class AtomicBatch(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: ConsumedOffsets | None = None
 
 
+class SchemaAtomicEntry(AtomicEntry, gc=False, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
+    key: SchemaData | UnsetType | None = UNSET  # type: ignore[assignment]  # until it is encoded
+    value: SchemaData | UnsetType | None = UNSET  # type: ignore[assignment]  # as above
+
+
+class SchemaAtomicBatch(AtomicBatch, forbid_unknown_fields=True, omit_defaults=True):
+    entries: list[SchemaAtomicEntry]  # type: ignore[assignment]  # as above
+
+
 class AtomicBatchResponse(Answer):
     successes: list[ProduceBatchResponseSuccessEntry]
     """One for each entry, in their order."""
@@ -89,11 +105,15 @@ class AtomicBatchResponse(Answer):
 
 
 _decoder: Final = msgspec.json.Decoder(AtomicBatch)
+_schema_decoder: Final = msgspec.json.Decoder(SchemaAtomicBatch)
 
 
 async def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
     """Decode a request, and refuse what is wrong with it in any cluster."""
-    batch = await json_guard.decode_records(_decoder, body, stored=STORED)
+    try:
+        batch = await json_guard.decode_records(_decoder, body, stored=STORED)
+    except SchemaDataError:
+        batch = await json_guard.decode_records(_schema_decoder, body, stored=STORED)
     if not batch.atomic:
         raise bad_request(
             'this route writes all entries or none: send "atomic":true; for an outcome of each entry use'

@@ -16,9 +16,9 @@ from api.http.routing.paths import WAIT_S, check_partition
 from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
-from broker.batch_checks import check_if_long
 from broker.errors import read_only_error
 from broker.groups.offsets import TopicPartition
+from broker.schemas.validation import check_at_leader
 from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition
 from logstore.append_rules import check_append
@@ -70,6 +70,7 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
     topics = await find_topics(context, names)
     plan = Plan(now_ms(), [], {})
     for topic in topics.values():
+        check_not_internal(topic.name, "write to", topic.topic_id)
         if MIRROR_SOURCE in topic.configs:
             raise from_refusal(read_only_error(topic.name))
         unkeyed = context.partition_choice.next_partition(context.node.image, topic)
@@ -124,7 +125,7 @@ async def _build(context: Context, topic: Topic, records: list[RecordFields], bo
     config = LogConfig.from_topic_configs({**context.node.topic_defaults, **topic.configs})
     try:
         batches = await build_batches(context, topic, records, records_bytes_max=body_bytes)
-        checked = await check_if_long(batches, config, now_ms=now_ms())
+        checked = await check_at_leader(context.node.schemas, topic, batches, config, now_ms=now_ms())
         _, fault = checked or check_append(batches, config, now_ms=now_ms())
     except RefusedError as refused:
         raise from_refusal(refused) from None

@@ -20,14 +20,23 @@ from msgspec import Meta
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
 from api.http.consumers.group_pull import PullLimits, pull
-from api.http.protocol.errors import DAMAGED, ApiError, bad_request
+from api.http.protocol.errors import DAMAGED, PASSING_STATUSES, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, negotiate
+from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
 from api.http.reads.batch_records import Allowance, RecordRuns, records_in
 from api.http.reads.partition_records import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
-from api.http.reads.record_rendering import FORMATS, FormatName, convert_records, records_packed, records_v2, records_v3
+from api.http.reads.record_rendering import (
+    FORMATS,
+    FormatName,
+    convert_records,
+    decoded_records_v2,
+    records_packed,
+    records_v2,
+    records_v3,
+)
+from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import while_connected
 from api.http.routing.declared_input import query_of
@@ -89,7 +98,7 @@ class PollResult(NamedTuple):
 async def get_records(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     query = query_of(request, PollQuery)
-    media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK)
+    media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
     max_bytes = min(query.max_bytes, context.settings.fetch_bytes_max)
     shape = AnswerFormat(media_type, query.format, max_bytes, query.max_records, query.timeout)
 
@@ -104,7 +113,7 @@ async def _poll(received: GroupRequest, instance: ConsumerInstance, shape: Answe
     if shape.form is not None:
         shape = shape._replace(media_type=JSON)
     elif shape.media_type == JSON:
-        shape = shape._replace(media_type=JSON_V2 if instance.settings.format == "json" else BINARY_V2)
+        shape = shape._replace(media_type=f"application/vnd.kafka.{instance.settings.format}.v2+json")
     timeout_ms = instance.settings.request_timeout_ms if shape.timeout_ms is None else shape.timeout_ms
     until_s = asyncio.get_running_loop().time() + timeout_ms / 1000
     waiting = _next_records(received.context, instance, shape, until_s)
@@ -140,7 +149,7 @@ async def _next_records(
             limits = PullLimits(shape.max_bytes, min_bytes, left_ms, instance.settings.isolation, shape.max_records)
             positions = {one: at for one, at in instance.positions.items() if one not in blocked}
             pulled = await pull(context, positions, limits, changed)
-            parts, newly_blocked = _convert(instance, pulled, positions, shape)
+            parts, newly_blocked = await _convert(instance, pulled, positions, shape, _decoder(context, shape))
             blocked = newly_blocked if changed.is_set() else blocked | newly_blocked
             if instance.names_blocked or len(blocked) == len(instance.positions):
                 _raise_blocked(instance, blocked)
@@ -173,8 +182,17 @@ async def _pause(changed: asyncio.Event, seconds: float) -> None:
         return
 
 
-def _convert(
-    instance: ConsumerInstance, pulled: PullResult, positions: dict[TopicPartition, int], shape: AnswerFormat
+def _decoder(context: Context, shape: AnswerFormat) -> RecordDecoder | None:
+    is_v2 = shape.media_type in WITH_SCHEMA_V2
+    return RecordDecoder(context.node.schemas, is_v2=is_v2) if is_v2 or shape.form == "schema" else None
+
+
+async def _convert(
+    instance: ConsumerInstance,
+    pulled: PullResult,
+    positions: dict[TopicPartition, int],
+    shape: AnswerFormat,
+    decoder: RecordDecoder | None,
 ) -> PollResult:
     """Convert the pulled records, and sort out the blocked partitions."""
     found = PollResult([], {})
@@ -183,23 +201,31 @@ def _convert(
         if instance.positions.get(one) != positions[one] or left == 0:
             continue  # sought or revoked meanwhile
         if isinstance(batches, ApiError):
-            if batches.status == OUT_OF_RANGE:
-                instance.reset_position(one, batches)
-            elif batches.error_code == DAMAGED:
-                found.blocked[one] = batches
+            _note_failure(instance, one, batches, found)
             continue
         try:
             taken, next_offset = records_in(batches, max_records=left, allowance=allowance)
+            if decoder is not None:
+                taken, next_offset = await decoder.decode_first(one.topic, taken, next_offset)
             records, next_offset = convert_records(taken, next_offset, one, _converter(shape, one))
         except ApiError as error:
+            if error.status in PASSING_STATUSES:
+                raise
             found.blocked[one] = error
             continue
         if records:
             found.parts.append(Part(one, batches, records, next_offset))
             left -= len(records)
-        else:
+        elif instance.positions.get(one) == positions[one]:
             instance.positions[one] = max(positions[one], next_offset)  # skip markers and aborted records
     return found
+
+
+def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiError, found: PollResult) -> None:
+    if error.status == OUT_OF_RANGE:
+        instance.reset_position(one, error)
+    elif error.error_code == DAMAGED:
+        found.blocked[one] = error
 
 
 def _converter(shape: AnswerFormat, one: TopicPartition) -> Callable[[RecordRuns], list[Any]]:
@@ -211,6 +237,8 @@ def _converter(shape: AnswerFormat, one: TopicPartition) -> Callable[[RecordRuns
         return lambda taken: [
             {"topic": topic, **msgspec.structs.asdict(record)} for record in records_packed(taken, partition)
         ]
+    if shape.media_type in WITH_SCHEMA_V2:
+        return partial(decoded_records_v2, topic=topic, partition=partition)
     return partial(records_v2, topic=topic, partition=partition, as_base64=shape.media_type == BINARY_V2)
 
 

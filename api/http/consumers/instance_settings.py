@@ -17,7 +17,7 @@ from api.http.reads.isolation import READ_COMMITTED, READ_UNCOMMITTED, Isolation
 Choice = TypeVar("Choice", bound=str)
 
 NAME_LENGTH_MAX: Final = 249
-FORMATS: Final = ("binary", "json")
+FORMATS: Final = ("binary", "json", "avro", "jsonschema", "protobuf")
 RESETS: Final = ("earliest", "latest", "none")
 ISOLATIONS: Final[tuple[Isolation, ...]] = (READ_COMMITTED, READ_UNCOMMITTED)
 INSTANCE_TIMEOUT_MS: Final = 300_000
@@ -31,7 +31,7 @@ class NewInstance(Struct, forbid_unknown_fields=True):
     name: str | None = None
     """By default the node generates one."""
     format: str = "binary"
-    """The format of records if a request names none in `Accept`: `binary` or `json`."""
+    """The format of records unless `Accept` names one: `binary`, `json`, `avro`, `jsonschema` or `protobuf`."""
     auto_offset_reset: str = field(default="latest", name="auto.offset.reset")
     """Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error)."""
     auto_commit: bool | str = field(default=False, name="auto.commit.enable")
@@ -89,10 +89,6 @@ async def instance_settings(body: bytes) -> InstanceSettings:
 def _choice(name: str, value: str, known: tuple[Choice, ...]) -> Choice:
     if value.lower() in known:
         return known[known.index(value.lower())]
-    if name == "format" and value.lower() in ("avro", "protobuf", "jsonschema"):
-        raise consumer_config_error(
-            f"format {value!r} needs a schema registry, which is not supported: use {' or '.join(known)}"
-        )
     raise consumer_config_error(f"{name} must be one of {', '.join(known)}, not {value[:64]!r}")
 
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from api.http.protocol.answers import Answer
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK
+from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2
 from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
     FetchedRecord,
@@ -35,6 +35,7 @@ class PolledPartitions(Answer):
 CONTENT: Final = {
     JSON_V2: list[JsonFetchedRecordV2],
     BINARY_V2: list[BinaryFetchedRecordV2],
+    **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2]),
     MSGPACK: list[PolledPackedRecord],
     JSON: PolledPartitions,
 }

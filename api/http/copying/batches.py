@@ -80,7 +80,7 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
-    check_not_internal(topic.name, "copy")
+    check_not_internal(topic.name, "copy", topic.topic_id)
     check_version(context.node.image, OPERATIONS_METADATA_VERSION, "a copy of a partition")
     if query.topic_id not in (None, uuid_to_text(topic.topic_id)):
         raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")

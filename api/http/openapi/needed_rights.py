@@ -26,6 +26,8 @@ def _required(need: Need) -> str:
         Place.BODY: f"each {kind} that the request names",
         Place.OFFSETS: f"each {kind} in `offsets`",
         Place.CREATED: f"a {kind} that the request creates",
+        Place.SUBJECT: "the topic of the subject",
+        Place.SCHEMA: "the topic of a subject that has the schema or refers to it",
         Place.ANY: f"any {kind}",
     }
     resource = resources.get(need.place, f"the {kind}")

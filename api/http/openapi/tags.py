@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 TAGS: Final = {
+    "Schema Registry": r"/(subjects|schemas|compatibility|config|mode|contexts|associations|v1|v3/.*/schemas:)",
     "Configs (v3)": r"/v3/.*configs",
     "Share Group (v3)": r"/v3/.*/share-groups",
     "Records (v3)": r"/v3/.*/(records|batches|producers|schemas)",

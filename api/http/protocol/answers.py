@@ -63,6 +63,8 @@ class Error(Answer):
     """Of a write: `not_written`, `unknown` (it may be in the log) or `written` (by an earlier request)."""
     record_errors: list[RecordError] | UnsetType = UNSET
     """The invalid records of a write that writes all or none."""
+    schema_error_code: int | UnsetType = UNSET
+    """Of a write: the code with which the schema registry has refused the schema of a record."""
     expected_offset: int | UnsetType = UNSET
     log_end_offset: int | UnsetType = UNSET
     earliest_offset: int | UnsetType = UNSET

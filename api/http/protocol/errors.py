@@ -111,7 +111,8 @@ class ApiError(Exception):
         return self
 
 
-NEEDS_REGISTRY: Final = "a record is encoded by its schema, which needs a schema registry, and Kraft has none"
+class SchemaDataError(ApiError):
+    """A key or value of the body is to be encoded by a schema, which the quick decoder of records does not take."""
 
 
 class StaleRouteError(ApiError):

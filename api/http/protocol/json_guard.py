@@ -17,7 +17,7 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from api.http.protocol import list_limits
-from api.http.protocol.errors import NEEDS_REGISTRY, ApiError, bad_request
+from api.http.protocol.errors import BAD_REQUEST, ApiError, SchemaDataError, bad_request
 from api.http.protocol.json_outline import without_strings
 from api.http.protocol.repeated_fields import encodes_as_given, repeated_field
 from broker.steps import Pace
@@ -35,9 +35,11 @@ _SAMPLED: Final = 50
 _DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _SAMPLED_DIGITS: Final = b"0" * (DIGITS_MAX // _SAMPLED)
 _MANY_DIGITS: Final = b"0" * (DIGITS_MAX + 1)
-_SCHEMA_TYPES: Final = frozenset({"AVRO", "JSONSCHEMA", "PROTOBUF"})
-_SCHEMA_FIELDS: Final = frozenset({"subject", "subject_name_strategy", "schema_id", "schema_version", "schema"})
-"""What Confluent's API has for a key or value that is encoded by its schema."""
+_SCHEMA_DATA: Final = re.compile(
+    r"(Object missing required field `type`|Invalid value '(AVRO|JSONSCHEMA|PROTOBUF)'|Expected `str`, got `null`"
+    r"|Object contains unknown field `(subject|schema)\w*`) - at `[^`]*\.(key|value)(\.type)?`"
+)
+"""How the decoder of records fails on a key or value that is to be encoded by a schema."""
 _raw: Final = msgspec.json.Decoder(msgspec.Raw)
 _TRAILING: Final = re.compile(r"trailing characters \(byte (?P<byte>\d+)\)")
 _AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]*)`$")
@@ -137,7 +139,8 @@ async def _check_digits(body: bytes, pace: Pace) -> None:
 
 def _decoding_error(error: Exception) -> ApiError:
     if isinstance(error, msgspec.ValidationError):
-        return bad_request(explain(str(error)))
+        kind = SchemaDataError if _SCHEMA_DATA.fullmatch(str(error)) else ApiError
+        return kind(400, BAD_REQUEST, explain(str(error)))
     if isinstance(error, RecursionError):
         return too_deep_error()
     return bad_request(f"the body is not valid JSON: {_syntax(str(error))}")
@@ -237,8 +240,8 @@ def explain(message: str) -> str:
     if field_error := _explain_field(path, said):
         return field_error
     if (choice := _CHOICE.match(said)) and path.endswith("type"):
-        reason = f": with that {NEEDS_REGISTRY}" if choice["found"].strip("'") in _SCHEMA_TYPES else ""
-        return f"{path} must be BINARY, JSON or STRING, not {choice['found'][:64]}{reason}"
+        kinds = "BINARY, JSON or STRING, or the type of its schema" if path.endswith(".type") else "another one"
+        return f"{path} must be {kinds}, not {choice['found'][:64]}"
     said = _shorten(said[0].lower() + said[1:])
     return f"{subject}: {said.replace('`', '')}"
 
@@ -247,13 +250,9 @@ def _explain_field(path: str, said: str) -> str | None:
     """Explain a missing or an unknown field; None if it is neither."""
     if missing := _MISSING.match(said):
         name = _join(path, missing["field"])
-        if missing["field"] == "type":
-            return f"{name} is missing: name BINARY, JSON or STRING. Without a type {NEEDS_REGISTRY}"
         return f"{name} is missing: it is required"
     if unknown := _UNKNOWN.match(said):
         name = _join(path, _shorten(unknown["field"]))
-        if unknown["field"] in _SCHEMA_FIELDS:
-            return f"{name} cannot be used here: with it {NEEDS_REGISTRY}"
         return f"{name} is not a field of this request: check its spelling or leave it out"
     return None
 

@@ -30,8 +30,17 @@ async def list_reply(
     """Answer with `envelope`, whose empty list `field` gets the items; a generator makes them, and must not fail."""
     before, found, after = _encode(envelope).partition(b'"%b":[]' % field.encode())
     assert found, envelope
+    return await _reply(request, before + found[:-1], items, after)
+
+
+async def array_reply(request: web.Request, items: Iterable[Any]) -> web.StreamResponse:
+    """As `list_reply`, with nothing around the list."""
+    return await _reply(request, b"[", items, b"")
+
+
+async def _reply(request: web.Request, before: bytes, items: Iterable[Any], after: bytes) -> web.StreamResponse:
     rest, pace = iter(items), Pace()
-    body = bytearray(before + found[:-1])
+    body = bytearray(before)
     if await _fill(body, rest, WHOLE_BYTES_MAX, pace):
         return body_reply(b"".join((body.removesuffix(b","), b"]", after)))
     answer = web.StreamResponse(headers={"Content-Type": JSON, "Vary": "Accept-Encoding"})

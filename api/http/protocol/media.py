@@ -5,10 +5,9 @@ Refuses (415, 406) unsupported types and lists the supported ones. Ignores param
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Final
 
-from api.http.protocol.errors import NEEDS_REGISTRY, NOT_ACCEPTABLE, UNSUPPORTED_MEDIA_TYPE, ApiError
+from api.http.protocol.errors import NOT_ACCEPTABLE, UNSUPPORTED_MEDIA_TYPE, ApiError
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -25,7 +24,11 @@ JSON_V2: Final = "application/vnd.kafka.json.v2+json"
 BINARY_V2: Final = "application/vnd.kafka.binary.v2+json"
 PLAIN_V2: Final = "application/vnd.kafka.v2+json"
 PLAIN_V1: Final = "application/vnd.kafka+json"
-_WITH_SCHEMA: Final = re.compile(r"application/vnd\.kafka\.(avro|jsonschema|protobuf)\.v[12]\+json")
+AVRO_V2: Final = "application/vnd.kafka.avro.v2+json"
+JSON_SCHEMA_V2: Final = "application/vnd.kafka.jsonschema.v2+json"
+PROTOBUF_V2: Final = "application/vnd.kafka.protobuf.v2+json"
+WITH_SCHEMA_V2: Final = (AVRO_V2, JSON_SCHEMA_V2, PROTOBUF_V2)
+REGISTRY_V1: Final = "application/vnd.schemaregistry.v1+json"
 
 # Defaults of clients: curl -d sends x-www-form-urlencoded, aiohttp octet-stream; only the former means JSON here.
 _PLAIN_JSON: Final = frozenset({"", JSON, "application/x-www-form-urlencoded", "application/json-seq"})
@@ -39,8 +42,7 @@ def content_type(request: web.Request) -> str:
 
 
 def media_type_error(claimed: str, *known: str) -> ApiError:
-    reason = f", since with it {NEEDS_REGISTRY}" if _WITH_SCHEMA.fullmatch(claimed) else ""
-    message = f"Content-Type {claimed[:100]!r} is not supported here{reason}: use {', '.join(known)}"
+    message = f"Content-Type {claimed[:100]!r} is not supported here: use {', '.join(known)}"
     return ApiError(415, UNSUPPORTED_MEDIA_TYPE, message)
 
 
@@ -60,9 +62,10 @@ def negotiate(request: web.Request, *known: str) -> str:
 
 
 def label_v2(request: web.Request, response: web.StreamResponse) -> None:
-    """Give a JSON answer of a v2 route the type of that API, if the client asks for it."""
+    """Give a JSON answer of v2 or of the schema registry the type of that API, if the client asks for it."""
     accepted = request.headers.get("Accept")
-    if accepted is None or PLAIN_V2 not in accepted or request.path.startswith("/v3/"):
+    if accepted is None or "/vnd." not in accepted or request.path.startswith("/v3/"):
         return
-    if response.headers.get("Content-Type") == JSON:
-        response.headers["Content-Type"] = PLAIN_V2
+    wanted = PLAIN_V2 if PLAIN_V2 in accepted else REGISTRY_V1 if REGISTRY_V1 in accepted else None
+    if wanted is not None and response.headers.get("Content-Type") == JSON:
+        response.headers["Content-Type"] = wanted

@@ -33,6 +33,10 @@ class Query(Struct, kw_only=True):
     """The base of all declarations."""
 
 
+class LenientQuery(Query):
+    """Of an API whose clients send parameters that mean nothing here: unknown ones are ignored, as are repetitions."""
+
+
 Q = TypeVar("Q", bound=Query)
 
 
@@ -53,6 +57,20 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
     except TypeError:
         missing = [name for name, field in fields_of(kind).items() if field.required and name not in values]
         raise bad_request(f"the query must have {' and '.join(missing)}") from None
+
+
+def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
+    """Parse the query for a `LenientQuery`. Its flags may also be `True` and `False`."""
+    if not request.rel_url.raw_query_string:
+        return kind()
+    readers, given = _readers(kind), request.query
+    return kind(
+        **{
+            field.name: readers[name](name, given[name].lower() if readers[name] is _flag else given[name], "")
+            for name, field in fields_of(kind).items()
+            if name in given
+        }
+    )
 
 
 def _pairs(raw: str) -> list[tuple[str, str]]:

@@ -28,6 +28,7 @@ from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, R
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import FetchedRecord, Form, convert_records, records_v3
+from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.paths import check_partition, find_partition, find_topic
@@ -45,7 +46,8 @@ class ConsumeQuery(IsolationQuery):
     format: ReadFormat = "auto"
     """How keys and values are written; `auto` is text if they are UTF-8, else base64.
 
-    `decoded` is the same, but records of internal topics are JSON."""
+    `schema` is the same, but what names a schema is decoded to JSON; so are records of internal topics with
+    `decoded`."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
 
@@ -112,14 +114,17 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
             found = await _fetch_all(context, topic, positions, left, max_bytes=max_bytes, timeout_ms=query.timeout)
         _raise_client_error(found)
         request_bytes().reserve_answer(sum(len(b.data) for b in found.values() if isinstance(b, Batches)))
-        listed, is_full = _convert(topic.name, found, form, max_records)
+        decoder = RecordDecoder(context.node.schemas) if query.format == "schema" else None
+        listed, is_full = await _convert(topic.name, found, form, max_records, decoder)
         if is_full or left.count:
             break  # else records that cannot be converted have taken the place of those of other partitions
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     return body_reply(_encode(answer))
 
 
-def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> tuple[dict[int, ConsumedPartition], bool]:
+async def _convert(
+    name: str, found: FetchResults, form: Form, max_records: int, decoder: RecordDecoder | None
+) -> tuple[dict[int, ConsumedPartition], bool]:
     """Convert up to `max_records` records; also returns whether the answer is full.
 
     Where some records are cut off, `next_offset` points to the first of them.
@@ -137,6 +142,8 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> tu
         try:
             if left:
                 runs, following = records_in(batches, max_records=left, allowance=allowance)
+                if decoder is not None:
+                    runs, following = await decoder.decode_first(name, runs, following)
                 convert = partial(records_v3, partition=partition, form=form)
                 records, following = convert_records(runs, following, (name, partition), convert)
         except ApiError as error:
@@ -154,7 +161,7 @@ def _convert(name: str, found: FetchResults, form: Form, max_records: int) -> tu
         )
     if len(errors) == len(found):
         raise errors[0]
-    return listed, left == 0 or allowance.left <= 0
+    return listed, left == 0 or allowance.left <= 0 or (decoder is not None and decoder.is_full)
 
 
 def _failure(partition: int, error: ApiError) -> ConsumedPartition:

@@ -12,7 +12,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
-from api.http.reads.batch_records import records_in
+from api.http.reads.batch_records import RecordRuns, records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
@@ -23,6 +23,7 @@ from api.http.reads.record_rendering import (
     records_packed,
     records_v3,
 )
+from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, redirect_to_leader
@@ -64,8 +65,9 @@ class RecordsQuery(ReadQuery):
     format: ReadFormat = "auto"
     """How keys and values are written; `auto` is text if they are UTF-8, else base64.
 
-    `decoded` is the same, but records of internal topics are JSON. An answer ends before a record that does not
-    fit, and a fetch that starts there gets 422 with `next_offset`."""
+    `schema` is the same, but what names a schema is decoded to JSON; so are records of internal topics with
+    `decoded`. An answer ends before a record that does not fit, and a fetch that starts there gets
+    422 with `next_offset`."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
 
@@ -82,7 +84,14 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
     batches = await fetch_batches(context, topic, partition, wanted, may_forward=not is_forwarded(request))
-    return _answer(context, (topic.name, partition), batches, media_type, query)
+    request_bytes().reserve_answer(len(batches.data))
+    if media_type == RECORD_BATCH:
+        headers = batches.headers(context, batches.next_offset)
+        return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=headers)
+    found = records_in(batches, max_records=query.max_records or MAX_INT32)
+    if query.format == "schema" and media_type != MSGPACK:
+        found = await RecordDecoder(context.node.schemas).decode_first(topic.name, *found)
+    return _answer(context, (topic.name, partition), batches, found, media_type=media_type, query=query)
 
 
 def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
@@ -118,14 +127,15 @@ def parse_offset(text: str | None) -> int | str | None:
 
 
 def _answer(
-    context: Context, where: tuple[str, int], batches: Batches, media_type: str, query: RecordsQuery
+    context: Context,
+    where: tuple[str, int],
+    batches: Batches,
+    found: tuple[RecordRuns, int],
+    *,
+    media_type: str,
+    query: RecordsQuery,
 ) -> web.StreamResponse:
-    request_bytes().reserve_answer(len(batches.data))
-    if media_type == RECORD_BATCH:
-        return body_reply(
-            bytes(batches.data), content_type=RECORD_BATCH, headers=batches.headers(context, batches.next_offset)
-        )
-    runs, next_offset = records_in(batches, max_records=query.max_records or MAX_INT32)
+    runs, next_offset = found
     bounds = batches.high_watermark, batches.last_stable_offset, batches.log_start_offset
     if media_type == MSGPACK:
         body = _encode_msgpack(PackedFetchedRecords(records_packed(runs, where[1]), next_offset, *bounds))

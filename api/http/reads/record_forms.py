@@ -7,13 +7,21 @@ from msgspec import Meta
 
 from api.http.protocol.errors import bad_request
 from api.http.reads.group_records import decode_group_record
-from api.http.reads.record_rendering import FORMATS, DecodedForm, FetchedData, Form, as_auto
+from api.http.reads.record_rendering import (
+    FORMATS,
+    DecodedForm,
+    FetchedData,
+    Form,
+    FramedBytes,
+    as_auto,
+    with_schema_of,
+)
 from api.http.reads.transaction_records import decode_transaction_record
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from metadata.integers import MAX_INT32
 
-ReadFormat: TypeAlias = Literal["auto", "string", "json", "binary", "decoded"]
+ReadFormat: TypeAlias = Literal["auto", "string", "json", "binary", "decoded", "schema"]
 ValueBytesField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 CHARACTER_BYTES_MAX: Final = 4
 """The longest character in UTF-8."""
@@ -40,7 +48,7 @@ def _cut(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData
         return form(content, offset)
     found = form(_whole_characters(content[:bytes_max]), offset)
     found.size = len(content)
-    return found
+    return with_schema_of(content, found) if isinstance(content, FramedBytes) else found
 
 
 def _whole_characters(text: bytes) -> bytes:

@@ -15,7 +15,22 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import SERIALIZATION, ApiError
 from api.http.reads.batch_records import RecordRuns, TimestampType
+from schemas.model import SchemaType
 from wire.record_batch import Record
+
+SchemaDataType: TypeAlias = Literal["AVRO", "JSONSCHEMA", "PROTOBUF"]
+DataType: TypeAlias = Literal["STRING", "JSON", "BINARY", "AVRO", "JSONSCHEMA", "PROTOBUF"]
+DATA_TYPES: Final[dict[SchemaType, SchemaDataType]] = {"AVRO": "AVRO", "JSON": "JSONSCHEMA", "PROTOBUF": "PROTOBUF"}
+"""The names that records have for the registry's types."""
+
+
+class FramedBytes(bytes):
+    """A key or value that names a schema: its JSON, or with an `error` the stored bytes."""
+
+    data_type: SchemaDataType | None = None
+    schema_id: int | None = None
+    error: str | None = None
+
 
 # None of these can be part of a reference cycle, so the garbage collector can skip them: there are thousands.
 
@@ -23,11 +38,15 @@ from wire.record_batch import Record
 class FetchedData(Struct, gc=False, forbid_unknown_fields=True):
     """A key or value."""
 
-    type: Literal["STRING", "JSON", "BINARY"]
-    """How `data` is written: as text, as the JSON that it is, or as bytes in base64."""
+    type: DataType
+    """How `data` is written: as text, as the JSON that it is, as bytes in base64, or as JSON decoded by a schema."""
     data: Any
     size: int | UnsetType = UNSET
     """Its length in bytes, if `data` is only the beginning (`max_value_bytes`)."""
+    schema_id: int | UnsetType = UNSET
+    """With `format=schema`: the id that it names."""
+    error: str | UnsetType = UNSET
+    """With `format=schema`: why it is not decoded, although it names a schema."""
 
 
 class FetchedHeader(Struct, gc=False, forbid_unknown_fields=True):
@@ -135,6 +154,22 @@ def as_json(content: bytes, offset: int) -> FetchedData:
     return FetchedData("JSON", json)
 
 
+def as_schema(content: bytes, offset: int) -> FetchedData:
+    """For records that have been through a `RecordDecoder`."""
+    if not isinstance(content, FramedBytes):
+        return as_auto(content, offset)
+    found = (
+        as_auto(bytes(content), offset) if content.data_type is None else FetchedData(content.data_type, Raw(content))
+    )
+    return with_schema_of(content, found)
+
+
+def with_schema_of(content: FramedBytes, found: FetchedData) -> FetchedData:
+    found.schema_id = UNSET if content.schema_id is None else content.schema_id
+    found.error = content.error or UNSET
+    return found
+
+
 @dataclass(frozen=True, slots=True)
 class DecodedForm:
     """The form of an internal topic: `decode` changes a record into JSON, and leaves those of unknown kinds."""
@@ -187,8 +222,14 @@ def convert_records(
         raise ApiError(422, SERIALIZATION, message, details=details) from None
 
 
-FormatName: TypeAlias = Literal["auto", "string", "json", "binary"]
-FORMATS: Final[dict[str, Form]] = {"auto": as_auto, "string": as_string, "json": as_json, "binary": as_binary}
+FormatName: TypeAlias = Literal["auto", "string", "json", "binary", "schema"]
+FORMATS: Final[dict[str, Form]] = {
+    "auto": as_auto,
+    "string": as_string,
+    "json": as_json,
+    "binary": as_binary,
+    "schema": as_schema,
+}
 
 
 _NO_HEADERS: Final[list[FetchedHeader]] = []
@@ -267,3 +308,29 @@ def records_v2(runs: RecordRuns, topic: str, partition: int, *, as_base64: bool)
         )
         for _, record in _flatten(runs)
     ]
+
+
+def decoded_records_v2(runs: RecordRuns, topic: str, partition: int) -> list[FetchedRecordV2]:
+    """For records that have been through a `RecordDecoder`. A key without a schema is text, if it can be."""
+    return [
+        JsonFetchedRecordV2(
+            topic,
+            _decoded(record.key, record.offset, may_be_text=True),
+            _decoded(record.value, record.offset, may_be_text=False),
+            partition,
+            record.offset,
+        )
+        for _, record in _flatten(runs)
+    ]
+
+
+def _decoded(content: bytes | None, offset: int, *, may_be_text: bool) -> Raw | str | None:
+    if content is None:
+        return None
+    if isinstance(content, FramedBytes):
+        if content.error is None:
+            return Raw(content)
+        raise FormatMismatchError(offset, f"readable by its schema ({content.error})", _V2_FIX)
+    if may_be_text and (text := as_auto(content, offset)).type == "STRING":
+        return str(text.data)
+    raise FormatMismatchError(offset, "written with a schema", _V2_FIX)

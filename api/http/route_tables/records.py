@@ -6,14 +6,15 @@ from api.http.access.needs import DELETE_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, WRIT
 from api.http.access.quotas import READS, WRITES
 from api.http.atomic import atomic_batches, bodies
 from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH
-from api.http.reads import consume, partition_records, record_rendering, schema_registry
+from api.http.reads import consume, partition_records, record_rendering
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
+from api.http.schemas import schemas_by_id
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
-from api.http.writes import records, records_batch, records_v2, records_v3, request_writes
+from api.http.writes import encoded_documents, records, records_batch, records_v2, records_v3, request_writes
 from api.http.writes.idempotence import ABOUT_HEADERS
 
 _RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
@@ -37,7 +38,7 @@ _PRODUCE_ERRORS: Final = {
     409: "the producer's sequence is not the next one, or the records were written too long ago to know their offset",
     412: "the partition does not end at `expected_offset`",
     413: "a record is above the topic's `max.message.bytes`, or the body above `http.body.max.bytes`",
-    422: "the body has no records, or too many",
+    422: "the body has no records, or too many; or a key or value does not fit its schema",
 }
 _READ_ERRORS: Final = {
     416: "the partition does not have the offset: `earliest_offset` and `latest_offset` are its bounds",
@@ -47,7 +48,7 @@ _STREAM: Final = record_rendering.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
-    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), _schema(), *_log_bounds()]
+    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), _schema(), _encoding(), *_log_bounds()]
 
 
 def _writes() -> list[Route]:
@@ -199,15 +200,30 @@ def _schema() -> Route:
     return Route(
         "GET",
         TOPIC + "/schemas/{schema_id}",
-        schema_registry.get_schema,
+        schemas_by_id.get_record_schema,
         needs=READ_TOPIC,
         name="getKraftRecordSchema",
-        summary="Get the schema that a record names from the node's schema registry.",
-        answers={200: schema_registry.RecordSchema},
+        summary="Get the schema that a record names, with all that it refers to.",
+        answers={200: schemas_by_id.RecordSchema},
         errors={
-            404: "the topic or the schema does not exist, or the node knows no registry",
-            502: "the registry cannot be reached, or refuses the node",
+            404: "the topic or the schema does not exist",
+            502: "the registry of `schema.registry.url` cannot be reached, or refuses the node",
         },
+    )
+
+
+def _encoding() -> Route:
+    return Route(
+        "POST",
+        TOPIC + "/records:encode",
+        encoded_documents.post_encode,
+        needs=WRITE_TOPIC,
+        name="encodeKraftRecords",
+        summary="Encode JSON by a schema, without writing it.",
+        body=encoded_documents.EncodeRequest,
+        example={"documents": ["eyJpZCI6MX0="]},
+        answers={200: encoded_documents.EncodeResponse},
+        errors={422: "the schema does not exist"},
     )
 
 

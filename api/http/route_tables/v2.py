@@ -14,7 +14,7 @@ from api.http.access.needs import (
 )
 from api.http.access.quotas import READS, WRITES
 from api.http.cluster import brokers
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, PLAIN_V1, PLAIN_V2
+from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, PLAIN_V1, PLAIN_V2, WITH_SCHEMA_V2
 from api.http.reads import partition_records
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import ABOUT_FETCH
@@ -23,7 +23,7 @@ from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
 from api.http.writes import request_writes
 from api.http.writes.idempotence import ABOUT_HEADERS
-from api.http.writes.records_v2 import BinaryRecords, JsonRecords, OffsetsV2, PackedRecords
+from api.http.writes.records_v2 import BinaryRecords, JsonRecords, OffsetsV2, PackedRecords, SchemaRecords
 from metadata.access.acls import Operation
 
 TOPIC: Final = "/topics/{topic}"
@@ -114,7 +114,12 @@ def _records() -> list[Route]:
                 about="If only some of them fail, the answer is 200, and each of these has an `error_code`.",
                 query=request_writes.ProduceQuery,
                 headers=ABOUT_HEADERS,
-                body={**in_json, BINARY_V2: BinaryRecords, MSGPACK: PackedRecords},
+                body={
+                    **in_json,
+                    BINARY_V2: BinaryRecords,
+                    **dict.fromkeys(WITH_SCHEMA_V2, SchemaRecords),
+                    MSGPACK: PackedRecords,
+                },
                 example={"records": [{"key": "k", "value": {"n": 1}}]},
                 answers={200: in_v2(OffsetsV2)},
                 answer_headers=ABOUT_LEADER,
@@ -140,6 +145,7 @@ def _records() -> list[Route]:
                 200: {
                     JSON_V2: list[JsonFetchedRecordV2],
                     BINARY_V2: list[BinaryFetchedRecordV2],
+                    **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2]),
                     MSGPACK: list[PackedFetchedRecord],
                 }
             },

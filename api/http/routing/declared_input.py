@@ -8,7 +8,7 @@ import msgspec
 
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
-from api.http.protocol.query import Query, parse_query
+from api.http.protocol.query import LenientQuery, Query, parse_lenient_query, parse_query
 from api.http.routing.context import context_of
 from api.http.routing.route import route_of
 
@@ -26,7 +26,7 @@ _DECODERS: Final[dict[Any, msgspec.json.Decoder[Any]]] = {}
 def query_of(request: web.Request, kind: type[Q]) -> Q:
     """Parse the query; `kind` is the one that the route declares."""
     assert kind is _declaration(request).query
-    return parse_query(kind, request)
+    return (parse_lenient_query if issubclass(kind, LenientQuery) else parse_query)(kind, request)
 
 
 async def json_body_of(request: web.Request, kind: type[T]) -> T:

@@ -21,6 +21,7 @@ from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_rendering import FORMATS, FormatName
+from api.http.reads.schema_decoding import decode_fetched
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, group_of
 from api.http.routing.declared_input import json_body_of, query_of
@@ -57,7 +58,9 @@ Failure = RefusedError | OutcomeUnknownError
 
 class AcquireQuery(Query):
     format: FormatName = "auto"
-    """How keys and values are written. `auto`, also for one that does not fit: text if it is UTF-8, else base64."""
+    """How keys and values are written. `auto`, also for one that does not fit: text if it is UTF-8, else base64.
+
+    With `schema` what names a schema is decoded to JSON."""
 
 
 class AcquireRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -74,7 +77,8 @@ class AcquireRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
 async def post_acquire(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
-    form = FORMATS[query_of(request, AcquireQuery).format]
+    name = query_of(request, AcquireQuery).format
+    form = FORMATS["binary" if name == "schema" else name]
     wanted = await json_body_of(request, AcquireRequest)
     client_rights().check(ResourceType.TOPIC, wanted.topics)
     check_groups(context.node.image, "a share group")
@@ -90,6 +94,12 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
     records = [
         record for one in jobs for record in acquired_records(group_id, names[one.partition.topic_id], one, form)
     ]
+    if name == "schema":
+        try:
+            await decode_fetched(context.node.schemas, records)
+        except BaseException:
+            acquisition.give_back()
+            raise
     lock_ms = min((one.lock_ms for one in jobs), default=None)
     return json_reply(AcquiredRecords(records, lock_ms, acquisition.last_delivery_waits))
 

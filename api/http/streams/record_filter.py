@@ -41,9 +41,15 @@ class SearchQuery(IsolationQuery):
 
 
 class RecordFilter:
-    def __init__(self, query: SearchQuery, decode: Callable[[Record], Record] | None = None) -> None:
-        """Raises 400 for a search that is not understood. `decode`: how the records are shown, if not as stored."""
+    def __init__(
+        self, query: SearchQuery, decode: Callable[[Record], Record] | None = None, *, is_stored: bool = True
+    ) -> None:
+        """Raises 400 for a search that is not understood. `decode`: how the records are shown, if not as stored.
+
+        `is_stored`: False if `matches` gets records that are decoded already.
+        """
         self._decode = decode
+        self._is_stored = is_stored and decode is None
         if query.contains == b"":
             raise bad_request("contains is empty: give a text, or leave it out")
         self._fields: list[Condition] = []
@@ -66,7 +72,7 @@ class RecordFilter:
 
     def may_match(self, stored: bytes | memoryview) -> bool:
         """Whether these bytes of uncompressed records may hold a match."""
-        if self._decode is not None:
+        if not self._is_stored:
             return True
         spellings = self._spellings.of(bytes(stored))
         return all(text is None or _has(spellings, text) for text in (self._contains, self._key)) and all(

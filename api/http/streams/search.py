@@ -100,6 +100,11 @@ class SearchTurns:
                 runs, following = records_in(batches, max_records=MAX_INT64)
             return [(kind, await self._select(records, wanted)) for kind, records in runs], following
 
+    async def select(self, runs: RecordRuns, wanted: RecordFilter) -> RecordRuns:
+        """Return the records that match, when it is this search's turn."""
+        async with self._turns:
+            return [(kind, await self._select(records, wanted)) for kind, records in runs]
+
     async def _select(self, records: list[Record], wanted: RecordFilter) -> list[Record]:
         found: list[Record] = []
         for some, size_bytes in _portions(records):

@@ -7,7 +7,7 @@ lacks and repeats nothing.
 """
 
 import asyncio
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -25,6 +25,7 @@ from api.http.reads.batch_records import RecordRuns, records_in
 from api.http.reads.leader_reads import LATEST
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import DecodedForm, Form, convert_records, records_v3
+from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic
@@ -58,7 +59,9 @@ class StreamQuery(SearchQuery):
     max_records: Annotated[int, Meta(ge=1)] | None = None
     """End after so many records."""
     format: ReadFormat = "auto"
-    """How keys and values are written; a record that does not fit is left out, with a `gap`."""
+    """How keys and values are written; a record that does not fit is left out, with a `gap`.
+
+    With `schema` what names a schema is decoded to JSON, and a search looks at that."""
     max_value_bytes: ValueBytesField | None = None
     """Return only so many bytes of each key and value; those that are longer have their `size`."""
 
@@ -70,6 +73,7 @@ class StreamOptions(NamedTuple):
     timeout_s: float | None
     """End after so long without a new record; None: never."""
     wanted: RecordFilter | None
+    decoder: RecordDecoder | None
 
 
 class _EndedError(Exception):
@@ -93,7 +97,8 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
-        wanted=RecordFilter(query, decode) if query.is_search else None,
+        wanted=RecordFilter(query, decode, is_stored=query.format != "schema") if query.is_search else None,
+        decoder=RecordDecoder(context.node.schemas) if query.format == "schema" else None,
     )
     is_resumed = bool(request.headers.get(LAST_EVENT_ID))
     offsets = await find_offsets(
@@ -189,17 +194,29 @@ class RecordStream:
         try:
             if (wanted := self._options.wanted) is None:
                 runs, following = records_in(batches, max_records=self._left)
+            elif self._options.decoder is not None:
+                runs, following = records_in(batches, max_records=MAX_INT64)
             else:
                 runs, following = await self._request.app[SEARCH_TURNS].matches_in(batches, wanted)
         except ApiError as error:
             if (gap := self._reader.on_error(at, error)) is not None:
                 await self._send_gap(gap)
             return
+        if self._options.decoder is None:
+            await self._send_runs(at, runs)
+        else:
+            async with aclosing(self._options.decoder.decode_all(self._topic.name, runs)) as portions:
+                async for some in portions:
+                    await self._send_runs(
+                        at, some if wanted is None else await self._request.app[SEARCH_TURNS].select(some, wanted)
+                    )
+        self._reader.offsets[at] = following
+        held.set_answer(0)
+
+    async def _send_runs(self, at: int, runs: RecordRuns) -> None:
         for timestamp_type, records in runs:
             for start in range(0, len(records), RECORDS_AT_ONCE):
                 await self._send_records(at, [(timestamp_type, records[start : start + RECORDS_AT_ONCE])])
-        self._reader.offsets[at] = following
-        held.set_answer(0)
 
     async def _send_records(self, at: int, runs: RecordRuns) -> None:
         """Send records of one batch; one that does not fit the format is left out, with an event."""

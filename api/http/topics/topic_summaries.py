@@ -23,7 +23,7 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
 from metadata.remote.topic_rules import is_stored
 from metadata.topic_configs import MIRROR_SOURCE, in_force
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import is_internal
 
 PATH: Final = "/topics/-/summaries"
 AT_ONCE: Final = 500
@@ -114,7 +114,7 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
     partitions, stored = topic.partitions, image.remote.topics.get(topic.topic_id, {})
     return TopicSummary(
         topic_name=topic.name,
-        is_internal=topic.name in INTERNAL_TOPICS,
+        is_internal=is_internal(topic),
         partitions_count=len(partitions),
         replication_factor=len(partitions[0].replicas),
         leaderless_partitions_count=sum(image.leader_of(topic, index) is None for index in range(len(partitions))),

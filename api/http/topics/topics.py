@@ -1,6 +1,7 @@
 """Topics of v3: list, create, describe and delete them, and add partitions."""
 
 from typing import Annotated
+from uuid import UUID
 
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -24,7 +25,7 @@ from metadata.image import Topic
 from metadata.integers import MAX_INT32
 from metadata.requests import ConfigChange, CreatePartitionsRequest, CreateTopicRequest, DeleteTopicRequest
 from metadata.topic_configs import MIRROR_SOURCE
-from metadata.topic_names import INTERNAL_TOPICS, check_name
+from metadata.topic_names import INTERNAL_TOPICS, check_name, is_schema_log
 from wire.identifiers import uuid_to_text
 
 Int32Field = Annotated[int, Meta(ge=-MAX_INT32 - 1, le=MAX_INT32)]
@@ -88,15 +89,15 @@ class TopicDataList(Listing, tag="KafkaTopicList"):
 
 
 def topic_resource(
-    links: Links, name: str, *, topic_id: str | None, partitions_count: int, replication_factor: int
+    links: Links, name: str, *, topic_id: UUID | None, partitions_count: int, replication_factor: int
 ) -> TopicData:
     path = f"/topics/{name}"
     return TopicData(
         metadata=links.metadata(path),
         cluster_id=links.cluster_id,
         topic_name=name,
-        topic_id=topic_id,
-        is_internal=name in INTERNAL_TOPICS,
+        topic_id=None if topic_id is None else uuid_to_text(topic_id),
+        is_internal=name in INTERNAL_TOPICS or (topic_id is not None and is_schema_log(topic_id)),
         replication_factor=replication_factor,
         partitions_count=partitions_count,
         partitions=links.relationship(f"{path}/partitions"),
@@ -109,7 +110,7 @@ def _topic_body(links: Links, topic: Topic, *, with_operations: bool = False) ->
     resource = topic_resource(
         links,
         topic.name,
-        topic_id=uuid_to_text(topic.topic_id),
+        topic_id=topic.topic_id,
         partitions_count=len(topic.partitions),
         replication_factor=len(topic.partitions[0].replicas),
     )
@@ -162,7 +163,7 @@ async def create_topic(request: web.Request) -> web.Response:
     created = topic_resource(
         links,
         name,
-        topic_id=None if wanted.validate_only else uuid_to_text(answer.topic_id),
+        topic_id=None if wanted.validate_only else answer.topic_id,
         partitions_count=answer.partitions_count,
         replication_factor=answer.replication_factor,
     )

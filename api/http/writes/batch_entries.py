@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET
 
 from api.http.protocol.fields import timestamp_ms
-from api.http.writes.records_v3 import BinaryData, JsonData, StringData, header_fields
+from api.http.writes.records_v3 import BinaryData, EncodedData, JsonData, StringData, header_fields
 from wire.record_batch import Header, RecordFields
 
 PREPARED_SIZE_MAX: Final = 4096
@@ -18,7 +18,8 @@ _NULL: Final = b"null"
 _UNSET: Final[object] = UNSET
 _STRING: Final[object] = StringData
 _JSON: Final[object] = JsonData
-_RECEIPTS: Final[dict[object, dict[int, bytes]]] = {StringData: {}, JsonData: {}, BinaryData: {}}
+_ENCODED: Final[object] = EncodedData
+_RECEIPTS: Final[dict[object, dict[int, bytes]]] = {StringData: {}, JsonData: {}, BinaryData: {}, EncodedData: {}}
 """The encoded receipts of keys and values, by type and size."""
 
 
@@ -57,7 +58,7 @@ class DataColumn:
             content = given
         size = 0 if content is None else len(content)
         if size != self._size or kind is not self._kind:
-            self._kind, self._size = kind, size
+            self._kind, self._size = None if kind is _ENCODED else kind, size  # that receipt also has its schema
             self._receipt = _RECEIPTS[kind].get(size) or _prepare_receipt(data, size)
         self.receipts[index] = self._receipt
         return content
@@ -65,7 +66,7 @@ class DataColumn:
 
 def _prepare_receipt(data: Any, size: int) -> bytes:
     receipt = msgspec.json.encode(data.receipts[size])
-    if size < PREPARED_SIZE_MAX:
+    if size < PREPARED_SIZE_MAX and type(data) is not _ENCODED:
         _RECEIPTS[type(data)][size] = receipt
     return receipt
 

@@ -22,7 +22,7 @@ from api.http.routing.record_link import current_client, may_use_link, needs_htt
 from api.http.writes.idempotence import PRODUCER_SEQ
 from broker.appends.clock_skew import correct_after_clock_change
 from broker.appends.outside_transaction import AppendRecords, append_at
-from broker.batch_checks import check_if_long
+from broker.schemas.validation import check_at_leader
 from broker.steps import Pace, in_thread_if
 from metadata.topic_configs import in_force
 from wire.compression import DEFAULT_LEVELS
@@ -233,7 +233,7 @@ async def append_batches(
             acks=options.acks,
             timeout_ms=left_ms(),
             expected_offset=options.expected_offset,
-            checked=await check_if_long(buffer, replica.log.config, now_ms=wall_ms),
+            checked=await check_at_leader(context.node.schemas, topic, buffer, replica.log.config, now_ms=wall_ms),
         )
         return AppendedRecords(
             appended.base_offset, appended.last_offset, appended.timestamp_ms, leader, appended.is_duplicate

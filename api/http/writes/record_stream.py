@@ -25,8 +25,9 @@ from api.http.protocol.replies import JSON
 from api.http.routing.context import now_ms
 from api.http.writes.document_stream import DocumentStream
 from api.http.writes.one_record import named_partition, write_one
-from api.http.writes.records_v3 import STORED, fields_of, receipt_of, record_decoder
+from api.http.writes.records_v3 import SchemaRecordV3, decode_record, fields_of, receipt_of
 from api.http.writes.request_writes import RECORDS_AT_ONCE, Produce, write
+from api.http.writes.schema_encoding import encode_records, stored_bytes
 from broker.steps import Pace, convert_in_runs, runs
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
     for index, document in enumerate(documents):
         await pace.pause_if_due()
         try:
-            record = await json_guard.decode_records(record_decoder, document, stored=STORED)
+            record = await decode_record(document)
             wanted = named_partition(partition, record.named_partition)
         except ApiError as error:
             outcomes[index] = error.with_outcome(Outcome.NOT_WRITTEN).body()
@@ -74,20 +75,37 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
             raise too_many_records_error()
         good.append((index, record))
         named.append(wanted)
+    has_schemas = any(type(record) is SchemaRecordV3 for _, record in good)
+    if has_schemas:
+        errors = await _encode_by_schemas(produce, [record for _, record in good])
+        for position, misfit in errors.items():
+            outcomes[good[position][0]] = misfit.with_outcome(Outcome.NOT_WRITTEN).body()
+        good = [one for position, one in enumerate(good) if position not in errors]
+        named = [one for position, one in enumerate(named) if position not in errors]
     if good:
-        await _write_good(produce, good, named, sum(map(len, documents)), outcomes)
+        await _write_good(produce, good, named, outcomes, body_bytes=sum(map(len, documents)), has_schemas=has_schemas)
     return b"".join(await pace.collect(map(_encode_lines, runs(outcomes, RECORDS_AT_ONCE))))
+
+
+async def _encode_by_schemas(produce: Produce, records: list[RecordV3]) -> dict[int, ApiError]:
+    try:
+        return await encode_records(produce.context.node.schemas, records, [produce.topic.name] * len(records))
+    except ApiError as error:
+        return dict.fromkeys(range(len(records)), error)
 
 
 async def _write_good(
     produce: Produce,
     good: list[tuple[int, RecordV3]],
     named: list[int | None],
-    body_bytes: int,
     outcomes: list[Any],
+    *,
+    body_bytes: int,
+    has_schemas: bool,
 ) -> None:
     convert = partial(fields_of, now_ms=now_ms())
     records = await convert_in_runs(convert, [record for _, record in good], count=RECORDS_AT_ONCE)
+    body_bytes += stored_bytes(records) if has_schemas else 0
     try:
         written = await write(produce, records, named, body_bytes=body_bytes)
     except ApiError as error:
@@ -110,7 +128,7 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
     pieces = stream_body(request, settings)
     first = await _first_documents(documents, pieces, held.set_body)
     if len(first) == 1 and await _ends_with(request, first, documents, pieces, settings.first_receipt_wait_s):
-        record = await json_guard.decode_records(record_decoder, first[0], stored=STORED)
+        record = await decode_record(first[0])
         return await write_one(produce, partition, record, body_bytes=len(first[0]))
     answer = web.StreamResponse(headers={"Content-Type": JSON})
     await answer.prepare(request)

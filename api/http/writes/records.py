@@ -33,7 +33,7 @@ from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.one_record import named_partition, write_fields, write_one
 from api.http.writes.record_stream import post_stream, receipts_of, split_documents
 from api.http.writes.records_v2 import fields_in_steps, json_content, packed_content, packed_decoder
-from api.http.writes.records_v3 import STORED, record_decoder
+from api.http.writes.records_v3 import decode_record
 from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.v2_answers import offsets_reply
 from broker.appends.clock_skew import correct_timestamps
@@ -123,7 +123,7 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
     if not body:
         raise bad_request("the body is empty: send a JSON document")
     try:
-        record = await json_guard.decode_records(record_decoder, body, stored=STORED)
+        record = await decode_record(body)
     except ApiError as error:
         documents = await split_documents(body, count_max=context.settings.batch_records_max)
         if len(documents) < 2:

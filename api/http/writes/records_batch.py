@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from copy import copy
 from itertools import compress
 from typing import TYPE_CHECKING
 
@@ -10,7 +11,7 @@ from msgspec.json import encode
 
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import BATCH, ApiError
+from api.http.protocol.errors import BATCH, ApiError, Outcome, SchemaDataError
 from api.http.protocol.fields import date_time
 from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of, now_ms
@@ -18,8 +19,16 @@ from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
 from api.http.writes.batch_entries import BatchEntries
 from api.http.writes.json_rows import join_rows, json_column, text_column
-from api.http.writes.records_v3 import STORED, ProduceBatchResponse, batch_decoder, failure
+from api.http.writes.records_v3 import (
+    STORED,
+    ProduceBatchResponse,
+    ProduceBatchResponseFailureEntry,
+    batch_decoder,
+    failure,
+    schema_batch_decoder,
+)
 from api.http.writes.request_writes import ProduceQuery, check_count, open_produce, produce_route, write
+from api.http.writes.schema_encoding import encode_records, stored_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,13 +46,36 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
     topic = await find_topic(context, request)
     produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
     body = await read_body(request, context.settings)
-    batch = await json_guard.decode_unchecked(batch_decoder, body)
+    try:
+        batch = await json_guard.decode_unchecked(batch_decoder, body)
+    except SchemaDataError:
+        return await _write_with_schemas(produce, body)
     entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())  # more are refused below
     await json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
     _check_count(produce, len(batch.entries))
     _check_ids(entries.ids)
     written = await write(produce, entries.records, entries.named_partitions, body_bytes=len(body))
     return body_reply(_receipts(produce, entries, written), status=207, headers=written.headers(context))
+
+
+async def _write_with_schemas(produce: Produce, body: bytes) -> web.Response:
+    """An entry that does not fit its schema fails alone, unless a producer's sequence makes them all one batch."""
+    given = (await json_guard.decode_records(schema_batch_decoder, body, stored=STORED)).entries
+    _check_count(produce, len(given))
+    _check_ids([entry.id for entry in given])
+    errors = await encode_records(produce.context.node.schemas, given, [produce.topic.name] * len(given))
+    if errors and (produce.options.producer is not None or produce.options.expected_offset is not None):
+        raise errors[min(errors)]
+    misfits = [
+        failure(given[at].id, copy(error).with_outcome(Outcome.NOT_WRITTEN)) for at, error in sorted(errors.items())
+    ]
+    if len(errors) == len(given):
+        return body_reply(encode(ProduceBatchResponse([], misfits)), status=207)
+    entries = BatchEntries([entry for index, entry in enumerate(given) if index not in errors], now_ms())
+    body_bytes = len(body) + stored_bytes(entries.records)
+    written = await write(produce, entries.records, entries.named_partitions, body_bytes=body_bytes)
+    receipts = _receipts(produce, entries, written, misfits)
+    return body_reply(receipts, status=207, headers=written.headers(produce.context))
 
 
 def _check_count(produce: Produce, count: int) -> None:
@@ -59,10 +91,15 @@ def _check_ids(ids: list[str]) -> None:
         raise ApiError(422, BATCH, f"the id {twice!r} is given to two entries: each needs its own")
 
 
-def _receipts(produce: Produce, entries: BatchEntries, written: WriteResult) -> bytes:
+def _receipts(
+    produce: Produce,
+    entries: BatchEntries,
+    written: WriteResult,
+    misfits: Sequence[ProduceBatchResponseFailureEntry] = (),
+) -> bytes:
     """Return the encoded `ProduceBatchResponse`."""
     errors, count = written.errors, len(entries.ids)
-    failures = [failure(entries.ids[index], error) for index, error in sorted(errors.items())]
+    failures = [*misfits, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
     if len(errors) == count:
         return encode(ProduceBatchResponse([], failures))
     place = encode(produce.context.node.cluster_id), encode(produce.topic.name)

@@ -1,7 +1,7 @@
 """The v2 record, `{"records":[{"key","value","partition"}]}`, in JSON (stored as its text), base64 or MessagePack.
 
 Also defines the answer, `{"offsets":[{"partition","offset",...}]}`. Records may have headers and timestamps, which the
-original v2 lacks. Refuses unknown fields, and formats that need a schema registry.
+original v2 lacks. Refuses unknown fields.
 """
 
 import datetime as dt
@@ -13,7 +13,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
-from api.http.writes.records_v3 import Headers, header_fields
+from api.http.writes.records_v3 import Headers, SchemaIdField, header_fields
 from api.http.writes.request_writes import RECORDS_AT_ONCE
 from broker.steps import convert_in_runs
 from wire.record_batch import RecordFields
@@ -45,6 +45,16 @@ class BinaryRecord(_Record, gc=False, forbid_unknown_fields=True, kw_only=True):
 
 class JsonRecords(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
     records: list[JsonRecord]
+
+
+class SchemaRecords(JsonRecords, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """Records in JSON that schemas encode; by default the latest of the topic's subjects."""
+
+    key_schema: str | UnsetType | None = UNSET
+    """The text of a schema, which is registered if the subject lacks it."""
+    key_schema_id: SchemaIdField | UnsetType | None = UNSET
+    value_schema: str | UnsetType | None = UNSET
+    value_schema_id: SchemaIdField | UnsetType | None = UNSET
 
 
 class BinaryRecords(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
@@ -85,13 +95,14 @@ class OffsetsV2(Struct, gc=False, forbid_unknown_fields=True):
 
     offsets: Sequence[OffsetV2]
     key_schema_id: int | None = None
-    """Always null: Kraft has no schema registry."""
+    """Of the schema by which the keys are encoded; null without one."""
     value_schema_id: int | None = None
     duplicate: bool | UnsetType = UNSET
     """True if all records had been appended earlier, at these offsets; otherwise left out."""
 
 
 json_decoder: Final = msgspec.json.Decoder(JsonRecords)
+schema_decoder: Final = msgspec.json.Decoder(SchemaRecords)
 binary_decoder: Final = msgspec.json.Decoder(BinaryRecords)
 packed_decoder: Final = msgspec.msgpack.Decoder(PackedRecords)
 

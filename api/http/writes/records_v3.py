@@ -15,10 +15,13 @@ from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
-from api.http.protocol.errors import ApiError
+from api.http.protocol import json_guard
+from api.http.protocol.errors import ApiError, SchemaDataError
 from api.http.protocol.fields import PartitionField, TimestampField, date_time, timestamp_ms
 from api.http.protocol.list_limits import HEADERS_MAX
+from api.http.reads.record_rendering import DataType
 from api.http.writes.request_writes import Produce, WriteResult
+from schemas.model import NUMBER_MAX
 from wire.record_batch import RecordFields
 
 SHARED_RECEIPT_SIZE_MAX: Final = 4096
@@ -26,6 +29,8 @@ STORED: Final = frozenset({"data"})
 """Fields whose JSON text is stored unchanged."""
 
 _NULL: Final = b"null"
+SchemaIdField = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
+VersionField = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
 
 
 # These omit their defaults, which no client can send explicitly, so that `json_guard.py` can quickly check for repeated
@@ -45,8 +50,12 @@ Headers: TypeAlias = Annotated[list[ProduceRequestHeader], Meta(max_length=HEADE
 class ProduceResponseData(Struct, gc=False, frozen=True, forbid_unknown_fields=True):
     """The type of a key or value, and its size in bytes as stored."""
 
-    type: Literal["STRING", "JSON", "BINARY"]
+    type: DataType
     size: int
+    schema_id: int | UnsetType = UNSET
+    """Of the schema by which it is encoded."""
+    subject: str | UnsetType = UNSET
+    schema_version: int | UnsetType = UNSET
 
 
 class DataReceipts(dict[int, ProduceResponseData]):
@@ -95,6 +104,32 @@ JsonData.receipts = DataReceipts("JSON")
 Data: TypeAlias = BinaryData | StringData | JsonData
 
 
+class SchemaData(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """Any key or value of a request in which some are to be encoded by a schema; `schema_encoding.py` replaces it."""
+
+    data: Raw
+    type: DataType | UnsetType | None = UNSET
+    schema_id: SchemaIdField | UnsetType | None = UNSET
+    subject: str | UnsetType | None = UNSET
+    schema_version: VersionField | UnsetType | None = UNSET
+    schema: str | UnsetType | None = UNSET
+    subject_name_strategy: str | UnsetType | None = UNSET
+
+
+class EncodedData(Struct, gc=False):
+    """A key or value that the node has encoded by its schema."""
+
+    data: bytes | None
+    receipt: ProduceResponseData
+
+    @property
+    def receipts(self) -> dict[int, ProduceResponseData]:
+        return {self.receipt.size: self.receipt}
+
+    def content(self) -> bytes | None:
+        return self.data
+
+
 class RecordV3(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
     partition_id: PartitionField | UnsetType | None = UNSET
     headers: Headers | UnsetType | None = UNSET
@@ -120,13 +155,35 @@ class BatchV3(Struct, forbid_unknown_fields=True, omit_defaults=True):
     entries: list[EntryV3]
 
 
-class ProduceRequestData(Struct, forbid_unknown_fields=True):
+class SchemaRecordV3(RecordV3, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    key: SchemaData | UnsetType | None = UNSET  # type: ignore[assignment]  # until it is encoded
+    value: SchemaData | UnsetType | None = UNSET  # type: ignore[assignment]  # as above
+
+
+class SchemaEntryV3(SchemaRecordV3, gc=False, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
+    id: EntryId
+
+
+class SchemaBatchV3(Struct, forbid_unknown_fields=True, omit_defaults=True):
+    entries: list[SchemaEntryV3]
+
+
+class ProduceRequestData(Struct, forbid_unknown_fields=True, kw_only=True):
     """A key or value."""
 
-    type: Literal["STRING", "JSON", "BINARY"]
-    """How `data` is written: as text, as any JSON, or as bytes in base64."""
+    type: DataType | None = None
+    """How `data` is written: as text, as any JSON, as bytes in base64, or as JSON that a schema encodes.
+
+    Without it a schema does: by default the latest of the subject `TOPIC-key` or `TOPIC-value`."""
     data: Any
     """The content; null is a null key or value."""
+    schema_id: SchemaIdField | None = None
+    subject: str | None = None
+    """The subject that has the schema, instead of the topic's."""
+    schema_version: VersionField | None = None
+    """The version of the subject, instead of the latest."""
+    schema: str | None = None
+    """With `type`: the text of a schema, which is registered if the subject lacks it."""
 
 
 class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
@@ -188,6 +245,16 @@ class ProduceBatchResponseSuccessEntry(Struct, gc=False, forbid_unknown_fields=T
 
 record_decoder: Final = msgspec.json.Decoder(RecordV3)
 batch_decoder: Final = msgspec.json.Decoder(BatchV3)
+schema_record_decoder: Final = msgspec.json.Decoder(SchemaRecordV3)
+schema_batch_decoder: Final = msgspec.json.Decoder(SchemaBatchV3)
+
+
+async def decode_record(body: bytes) -> RecordV3:
+    """The result is a `SchemaRecordV3` if it has still to be encoded."""
+    try:
+        return await json_guard.decode_records(record_decoder, body, stored=STORED)
+    except SchemaDataError:
+        return await json_guard.decode_records(schema_record_decoder, body, stored=STORED)
 
 
 def named_partitions(records: Sequence[RecordV3]) -> list[int | None]:

@@ -105,7 +105,7 @@ def open_produce(context: Context, request: web.Request, topic: Topic, query: Pr
     Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic: only coordinators may write there.
     Raises ApiError (409) for a topic that is being restored.
     """
-    check_not_internal(topic.name, "write to")
+    check_not_internal(topic.name, "write to", topic.topic_id)
     if MIRROR_SOURCE in topic.configs:
         raise from_refusal(read_only_error(topic.name))
     producer = producer_stamp(request)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from msgspec import UNSET
+from msgspec import UNSET, json
 
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.writes.json_rows import join_rows, json_column
@@ -20,11 +20,14 @@ if TYPE_CHECKING:
     from api.http.protocol.errors import ApiError
     from api.http.writes.request_writes import Produce, WriteResult
 
+SchemaIds = tuple[int | None, int | None]
+"""Of the keys and of the values."""
 
-async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:
+
+async def offsets_reply(produce: Produce, written: WriteResult, schema_ids: SchemaIds = (None, None)) -> web.Response:
     errors = written.errors
     if not errors:
-        return body_reply(_all_written(written), headers=written.headers(produce.context))
+        return body_reply(_all_written(written, schema_ids), headers=written.headers(produce.context))
     if len(errors) == len(written.offsets):
         raise errors[0]
     offsets = [
@@ -34,11 +37,11 @@ async def offsets_reply(produce: Produce, written: WriteResult) -> web.Response:
     for index, error in errors.items():
         await pace.pause_if_due()
         offsets[index] = _failure(written.partitions[index], error)
-    answer = OffsetsV2(offsets, duplicate=written.is_duplicate or UNSET)
+    answer = OffsetsV2(offsets, *schema_ids, duplicate=written.is_duplicate or UNSET)
     return json_reply(answer, headers=written.headers(produce.context))
 
 
-def _all_written(written: WriteResult) -> bytes:
+def _all_written(written: WriteResult, schema_ids: SchemaIds) -> bytes:
     """Return the encoded `OffsetsV2`."""
     columns = (
         *(b'{"partition":', json_column(written.partitions)),
@@ -46,7 +49,7 @@ def _all_written(written: WriteResult) -> bytes:
         b',"error_code":null,"error":null,"outcome":null}',
     )
     duplicate = b',"duplicate":true' if written.is_duplicate else b""
-    after = b'],"key_schema_id":null,"value_schema_id":null%b}' % duplicate
+    after = b'],"key_schema_id":%b,"value_schema_id":%b%b}' % (*map(json.encode, schema_ids), duplicate)
     return join_rows(columns, len(written.offsets), before=b'{"offsets":[', after=after)
 
 

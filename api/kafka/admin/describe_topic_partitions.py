@@ -17,7 +17,7 @@ from api.kafka.rights.operations import ALL_TOPIC_OPERATIONS
 from broker.now_or_later import result_of
 from broker.steps import sort
 from metadata.image import Endpoint, Image, Topic
-from metadata.topic_names import INTERNAL_TOPICS, check_name
+from metadata.topic_names import INTERNAL_TOPICS, check_name, is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_topic_partitions import (
     Cursor,
@@ -80,7 +80,9 @@ class _Page:
         topic = self._image.topic(name)
         if topic is None:
             self.topics.append(
-                DescribeTopicPartitionsResponseTopic(_missing_topic_code(name), name, is_internal=_is_internal(name))
+                DescribeTopicPartitionsResponseTopic(
+                    _missing_topic_code(name), name, is_internal=name in INTERNAL_TOPICS
+                )
             )
             return True
         if not self._left:
@@ -92,7 +94,7 @@ class _Page:
         partitions = list(self._partitions(topic, indexes))
         self.topics.append(
             DescribeTopicPartitionsResponseTopic(
-                0, name, topic.topic_id, _is_internal(name), partitions, ALL_TOPIC_OPERATIONS
+                0, name, topic.topic_id, is_internal(topic), partitions, ALL_TOPIC_OPERATIONS
             )
         )
         if indexes.stop < count:
@@ -115,10 +117,6 @@ class _Page:
                 [] if is_led or state.last_known_leader < 0 else [state.last_known_leader],
                 [broker_id for broker_id in state.replicas if broker_id not in self._reachable],
             )
-
-
-def _is_internal(name: str) -> bool:
-    return name in INTERNAL_TOPICS
 
 
 def _missing_topic_code(name: str) -> ErrorCode:

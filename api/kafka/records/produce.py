@@ -25,6 +25,7 @@ from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, w
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, Outcome, Waiter
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
+from broker.schemas.validation import QUICK_WEIGHT_MAX, Validation, check_and_validate, passes_at_once
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
 from metadata.image import Topic
@@ -97,8 +98,8 @@ class _Produce:
     """One request: the outcome of each partition, and the appends that wait for followers."""
 
     __slots__ = (
-        "_caller", "_count", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses", "_version",
-        "_waiters",
+        "_caller", "_count", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses",
+        "_validated_weight", "_version", "_waiters",
     )  # fmt: skip
 
     def __init__(self, caller: Caller, version: int, request: ProduceRequest) -> None:
@@ -107,7 +108,7 @@ class _Produce:
         self._request = request
         self._responses: list[TopicProduceResponse] = []
         self._is_refused = False
-        self._read_weight = self._count = 0
+        self._read_weight = self._validated_weight = self._count = 0
         self._waiters: list[Waiter] = []
         self._left = 0  # unfinished waiters
         self._later: asyncio.Future[ProduceResponse] | None = None
@@ -135,7 +136,7 @@ class _Produce:
                 try:
                     records = _mutable_batch(data.records, self._version)
                     replica = topic.replica(data.index)
-                    checked = self._begin_check(replica, records)
+                    checked = self._begin_check(replica, records, topic.validation)
                     if isinstance(checked, asyncio.Future):
                         checked = yield checked
                     is_verified = transaction is not None and transaction.admits(replica, records)
@@ -151,8 +152,12 @@ class _Produce:
                     if acks == ACKS_ALL and replica.high_watermark <= appended.last_offset:
                         self._wait(_Wait(topic.topic, data, replica, appended, answers, len(answers) - 1))
 
-    def _begin_check(self, replica: Replica, records: Buffer) -> CheckedBatches | asyncio.Future[CheckedBatches] | None:
+    def _begin_check(
+        self, replica: Replica, records: Buffer, validation: Validation | None
+    ) -> CheckedBatches | asyncio.Future[CheckedBatches] | None:
         """Check the records, if need be in a thread; returns None if the append can do it quickly."""
+        if validation is not None:
+            return self._begin_validation(replica, records, validation)
         config, size_bytes = replica.log.config, len(records)
         reads_all = size_bytes >= HEADER_BYTES and self._caller.record_checks.is_due(records)
         if reads_all or config.reads_records:
@@ -167,6 +172,20 @@ class _Produce:
         if is_quick:
             return check_append(records, config, now_ms=now_ms, reads_all=True)
         return check_in_thread(records, config, now_ms=now_ms, reads_all=reads_all)
+
+    def _begin_validation(
+        self, replica: Replica, records: Buffer, validation: Validation
+    ) -> CheckedBatches | asyncio.Future[CheckedBatches]:
+        """As `_begin_check`, for a topic that demands schemas. That reads every record, so no sample is needed."""
+        node, config = self._caller.listener.context.node, replica.log.config
+        now_ms = node.machine.clock.wall_ms()
+        self._validated_weight += weight_of_batch(records) if len(records) >= HEADER_BYTES else 0
+        if self._validated_weight <= QUICK_WEIGHT_MAX:
+            checked = check_append(records, config, now_ms=now_ms)
+            if checked.fault is not None or passes_at_once(node.schemas, validation, checked.batches):
+                return checked
+        self._validated_weight = 0
+        return asyncio.ensure_future(check_and_validate(node.schemas, validation, records, config, now_ms=now_ms))
 
     # -- answering
 

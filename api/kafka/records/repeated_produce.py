@@ -260,7 +260,7 @@ class RepeatedProduces:
             replica = topic.replica(index)
         except RefusedError:
             return None
-        if topic.is_internal or acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
+        if topic.is_internal or topic.validation is not None or acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
             return None
         bare = TopicProduceData(data.name, data.topic_id, [PartitionProduceData(index)])
         return Destination(

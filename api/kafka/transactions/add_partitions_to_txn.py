@@ -14,7 +14,7 @@ from broker.steps import Pace
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
 from metadata.image import Image
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import INTERNAL_TOPICS, is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
@@ -52,9 +52,12 @@ def refuse_topics(
 async def _answer_client(
     caller: Caller, version: int, request: AddPartitionsToTxnRequest
 ) -> AddPartitionsToTxnResponse:
-    if any(topic.name in INTERNAL_TOPICS for topic in request.v3_and_below_topics):
-        codes = dict.fromkeys(INTERNAL_TOPICS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-        return refuse_topics(caller.listener.context.node.image, request, codes)
+    image = caller.listener.context.node.image
+    names = (topic.name for topic in request.v3_and_below_topics)
+    if internal := [
+        one for one in names if one in INTERNAL_TOPICS or ((topic := image.topic(one)) and is_internal(topic))
+    ]:
+        return refuse_topics(image, request, dict.fromkeys(internal, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
     transaction = AddPartitionsToTxnTransaction(
         request.v3_and_below_transactional_id,
         request.v3_and_below_producer_id,

@@ -138,6 +138,12 @@ def http_url(kraft_cluster: "Cluster") -> str:
     return kraft_cluster.http_url
 
 
+@pytest.fixture(scope="session")
+def schema_registry_url(kraft_cluster: "Cluster") -> str:
+    """What serializers take as `schema.registry.url`: the registry is part of the HTTP API."""
+    return kraft_cluster.http_url
+
+
 @pytest.fixture
 def kraft_topic(request: pytest.FixtureRequest, kraft_cluster: "Cluster") -> Iterator[str]:
     """The name of an empty topic for this test alone, with one partition."""

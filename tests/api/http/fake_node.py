@@ -34,6 +34,9 @@ from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
 from broker.replication.replica_role import ReplicaRole
+from broker.schemas.client import SchemaClient
+from broker.schemas.coordinator import NoLog, RegistryCoordinator
+from broker.schemas.worker_process import WorkerProcess
 from broker.traffic_history import TrafficHistory
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
@@ -249,6 +252,7 @@ class FakeNode:
         hosts = SimpleNamespace(broker_id=broker_id, on_bug=self.fail)
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(hosts, ReceiveBuffers(0), self._link))
         self.transactions = SimpleNamespace(has_topic=False)
+        self.schemas = SchemaClient(RegistryCoordinator(NoLog(), WorkerProcess("registry"), now_ms=lambda: 0).answer)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []
@@ -435,4 +439,6 @@ class FakeCluster:
         await self.client.close()
         for listener in self.listeners:
             await listener.stop()
+        for node in self.nodes:
+            await node.schemas.close()
         await self._stack.aclose()

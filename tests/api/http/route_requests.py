@@ -16,6 +16,8 @@ class Names(NamedTuple):
     group: str = "g"
     instance: str = "i"
     transactional_id: str = "x"
+    schema_id: str = "1"
+    guid: str = "0c6f8c1e-5b0a-4a55-9d5c-7f3a1b2c4d6e"
 
 
 def name_of(route: Route) -> str:
@@ -24,7 +26,13 @@ def name_of(route: Route) -> str:
 
 def path_of(route: Route, names: Names) -> str:
     """The route's path, with 0 for numbers, and a broker that there is."""
-    known = {"cluster_id": "-", "broker_id": "1", **names._asdict()}
+    known = {
+        "cluster_id": "-",
+        "broker_id": "1",
+        "subject": f"{names.topic}-value",
+        "version": "latest",
+        **names._asdict(),
+    }
     return re.sub(r"\{(\w+)\}", lambda part: known.get(part[1], "0"), route.path)
 
 

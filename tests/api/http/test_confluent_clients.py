@@ -53,19 +53,21 @@ async def test_a_v2_answer_has_the_type_that_the_client_accepts(api):
 
 
 @pytest.mark.parametrize(
-    "value",
-    [{"data": {"a": 1}}, {"type": "AVRO", "data": {}}, {"schema_id": 1, "data": {}},
-     {"type": "JSON", "schema_id": 1, "data": {}}],
+    ("value", "status", "reason"),
+    [
+        ({"data": {"a": 1}}, 400, "value.type is missing"),
+        ({"type": "AVRO", "data": {}}, 422, "Subject 't-value' not found"),
+        ({"schema_id": 1, "data": {}}, 422, "Schema 1 not found"),
+        ({"type": "JSON", "schema_id": 1, "data": {}}, 400, "takes no schema"),
+    ],
     ids=str,
-)  # fmt: skip
-async def test_a_record_with_a_schema_needs_a_registry_and_the_error_says_so(api, value):
+)
+async def test_a_record_whose_schema_is_missing_is_refused_with_the_reason(api, value, status, reason):
     await api.topic()
-    for path, body in (("records", {"value": value}), ("records:batch", {"entries": [{"id": "1", "value": value}]})):
-        answer = await api("POST", f"{TOPICS}/t/{path}", json=body)
-        assert (400, True) == (answer.status, "needs a schema registry" in answer.body["message"]), answer
-    avro = {"Content-Type": "application/vnd.kafka.avro.v2+json"}
-    answer = await api("POST", "/topics/t", data=b'{"records":[]}', headers=avro)
-    assert (415, True) == (answer.status, "needs a schema registry" in answer.body["message"])
+    answer = await api("POST", f"{TOPICS}/t/records", json={"value": value})
+    assert (status, True) == (answer.status, reason in answer.body["message"]), answer
+    answer = await api("POST", f"{TOPICS}/t/records:batch", json={"entries": [{"id": "1", "value": value}]})
+    assert reason in str(answer.body), answer
 
 
 async def test_receipts_have_milliseconds_as_in_release_1(api):

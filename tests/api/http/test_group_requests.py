@@ -106,7 +106,7 @@ async def test_a_name_that_is_no_utf8_is_the_text_that_kafka_reads(api):
 async def test_an_instance_names_what_is_wrong_with_a_request(api):
     base = "/consumers/g"
     for body, said in (
-        ({"format": "avro"}, "needs a schema registry"),
+        ({"format": "thrift"}, "one of binary, json, avro"),
         ({"auto.offset.reset": "middle"}, "earliest, latest, none"),
         ({"auto.commit.enable": "perhaps"}, "true or false"),
         ({"fetch.min.bytes": "many"}, "must be a number"),

@@ -43,7 +43,7 @@ BAD_JSON = {
     "a NUL": b"\0",
     "a control character": b'{"value":{"type":"STRING","data":"\n"}}',
     "bad base64": b'{"value":{"type":"BINARY","data":"no base64!"}}',
-    "an unknown type": b'{"value":{"type":"AVRO","data":"x"}}',
+    "an unknown type": b'{"value":{"type":"THRIFT","data":"x"}}',
     "no type": b'{"value":{"data":"x"}}',
     "a wrong type": b'{"value":{"type":"STRING","data":5}}',
     "a negative partition": b'{"partition_id": -1}',
@@ -131,7 +131,7 @@ def test_a_wrong_type_is_explained_to_a_person():
     assert "entries[3].key.data must be a string or null, not an integer" == explain(
         "Expected `str | null`, got `int` - at `$.entries[3].key.data`"
     )
-    assert "value.type must be BINARY, JSON or STRING, not 'TEXT'" == explain(
+    assert "value.type must be BINARY, JSON or STRING, or the type of its schema, not 'TEXT'" == explain(
         "Invalid value 'TEXT' - at `$.value.type`"
     )
     assert "entries[0].id is missing: it is required" == explain(

@@ -37,11 +37,11 @@ MOVES = [
 CLOSING = ["updateKraftQuotas", "updateKraftAccessControl"]
 """After these, most requests may be refused."""
 REFUSED = {"deleteKafkaBroker": 400, "recoverKraftQuorum": 409} | dict.fromkeys(
-    ("getKafkaReassignment", "deleteKafkaReassignment", "getKraftRecordSchema"), 404
+    ("getKafkaReassignment", "deleteKafkaReassignment"), 404
 )
 REFUSED |= dict.fromkeys(("createKraftCheckpoint", "adoptKraftStoredTopics", "takeOverKraftStore"), 409)
 """Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
-has moved before one can look; and the nodes know no schema registry and no store."""
+has moved before one can look; and the nodes know no store."""
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}
@@ -68,6 +68,15 @@ async def api(tmp_path, monkeypatch):
         transactions = await Transactions(api.cluster).start()
         await transactions.begin("billing-1", "orders")
         await transactions.write(UNKNOWN_PRODUCER._replace(producer_id=7), "orders")
+        for subject, schema in (("orders-value", OPERATIONS["registerSchema"].example["schema"]), ("other", '"int"')):
+            await api("POST", f"/subjects/{subject}/versions", json={"schema": schema})
+        named = {
+            "schema_id": 42,
+            "guid": PATH_PARTS["guid"].example,
+            "source": {"schema_type": "AVRO", "text": '"long"'},
+        }
+        part = {"schemas": [named], "versions": [{"subject": "other", "version": 2, "schema_id": 42}]}
+        assert 200 == (await api("POST", f"{C}/schemas:import", json=part)).status
         user = {"user_name": "alice", "password": "correct horse battery"}
         assert 201 == (await api("POST", f"{C}/users", json=user)).status
         yield api
@@ -109,6 +118,8 @@ async def test_every_example_works_and_its_answer_is_as_described(api):
         route = OPERATIONS[name]
         if name == "pollConsumerInstance":
             await api.produce("orders", 0, "1")
+        if name == "deleteSubject":  # its only version has just been deleted
+            await send_example(api, OPERATIONS["registerSchema"], consumer)
         if "{consumer}" in route.path:
             consumer = (await api("GET", f"{C}/consumer-groups/billing/consumers")).body["data"][0]["consumer_id"]
         if route.body_is_optional and route.has_json_body:

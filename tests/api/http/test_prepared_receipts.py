@@ -59,7 +59,7 @@ def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_dup
     assert encode(expected) == records_batch._receipts(produce, entries, written)
 
     in_v2 = OffsetsV2(list(map(OffsetV2, partitions, offsets)), duplicate=is_duplicate or UNSET)
-    assert encode(in_v2) == v2_answers._all_written(written)
+    assert encode(in_v2) == v2_answers._all_written(written, (None, None))
 
 
 @pytest.mark.parametrize("name", FIELDS)

@@ -47,6 +47,9 @@ class World:
             await self.node.admin(request, timeout_s=30)
         transactions = await Transactions(self.api.cluster).start()
         await transactions.init(NAMES.transactional_id)
+        schema = {"schema_id": 1, "guid": NAMES.guid, "source": {"schema_type": "AVRO", "text": '"int"'}}
+        part = {"schemas": [schema], "versions": [{"subject": f"{NAMES.topic}-value", "version": 1, "schema_id": 1}]}
+        assert 200 == (await self.api("POST", f"{C}/schemas:import", json=part, headers=ROOT)).status
 
     async def restore(self, route):
         """What the last request may have deleted; alice has no rights then."""
@@ -61,6 +64,8 @@ class World:
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
+        if route.path.startswith(("/subjects", "/schemas")):
+            await self.api("POST", f"/subjects/{NAMES.topic}-value/versions", json={"schema": '"int"'}, headers=ROOT)
         if "{instance}" in route.path:
             await set_acls(self.node, READ_GROUP, READ_TOPIC)
             instance = f"/consumers/{NAMES.group}/instances/{NAMES.instance}"

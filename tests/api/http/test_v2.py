@@ -61,9 +61,9 @@ async def test_plain_json_is_accepted(api, content_type):
     assert (200, b"1") == (answer.status, api.cluster.records("t")[0].value)
 
 
-async def test_formats_that_need_a_registry_are_refused_with_what_is_there(api):
+async def test_an_unknown_format_is_refused_with_what_is_there(api):
     await api.topic()
-    headers = {"Content-Type": "application/vnd.kafka.avro.v2+json"}
+    headers = {"Content-Type": "application/vnd.kafka.thrift.v2+json"}
     answer = await api("POST", "/topics/t", data=b"{}", headers=headers)
     assert (415, 415) == (answer.status, answer.body["error_code"])
     assert "application/vnd.kafka.json.v2+json" in answer.body["message"]

@@ -1,4 +1,4 @@
-"""A node gets the schemas of records from a schema registry, whatever that answers."""
+"""A node gets the schemas of records from the registry of schema.registry.url, whatever that answers."""
 
 import asyncio
 import base64
@@ -8,8 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from api.http.protocol.errors import ApiError
-from api.http.reads import schema_registry as reads
+from api.http.schemas import foreign_registry as reads
 from broker.configuration.config import ConfigError, load_config
 from cli.local.ports import free_ports
 from tests.api.http.conftest import quick
@@ -39,7 +38,7 @@ async def test_a_schema_comes_with_all_that_it_refers_to_and_is_asked_for_once(a
     registry.add(42, "Order", "a/b")
     registry.add("a%2Fb", "int", "c")
     registry.add("c", "long", "a/b")
-    expected = {"schema_id": 42, "schema_type": "AVRO", "schema": '"Order"', "references": ['"int"', '"long"']}
+    expected = {"schema_id": 42, "schema_type": "AVRO", "schema": '"Order"', "references": ['"long"', '"int"']}
     assert [expected] * 2 == [(await api("GET", f"{SCHEMAS}/42")).body for _ in range(2)]
     login = f"Basic {base64.b64encode(b'kraft:s3cret').decode()}"
     assert [login] * 3 == [request.headers["Authorization"] for request in registry.requests]
@@ -49,18 +48,18 @@ async def test_a_registry_over_https_is_trusted_by_the_authorities_of_the_system
     registry.add(1, "int")
     server = RawTestServer(registry.answer)
     await server.start_server(ssl=server_tls(tmp_path))
-    before, after = (reads.SchemaRegistry(f"https://127.0.0.1:{server.port}") for _ in range(2))
+    before, after = (reads.RegistryOverHttp(f"https://127.0.0.1:{server.port}") for _ in range(2))
     try:
-        with pytest.raises(ApiError, match="no certificate that this node trusts"):
+        with pytest.raises(reads.ForeignRegistryError, match="no certificate that this node trusts"):
             await before.find(1)
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
-        assert b"int" in await after.find(1)
+        assert '"int"' == (await after.find(1)).schema.source.text
     finally:
         await asyncio.gather(before.close(), after.close(), server.close())
 
 
 async def test_only_the_last_schemas_are_kept(api, registry, monkeypatch):
-    monkeypatch.setattr(reads, "KEPT_BYTES_MAX", 100)
+    monkeypatch.setattr("broker.schemas.client.KEPT_BYTES_MAX", 2000)
     for schema_id in (1, 2, 2, 1):
         registry.add(schema_id, "int")
         assert 200 == (await api("GET", f"{SCHEMAS}/{schema_id}")).status
@@ -111,14 +110,14 @@ async def test_references_have_an_end(api, registry, monkeypatch):
 
 
 @pytest.mark.parametrize("settings", [quick()], ids=[""])
-async def test_without_a_registry_the_answer_names_the_setting(api):
+async def test_without_the_setting_the_schemas_are_those_of_our_registry(api):
     answer = await api("GET", f"{SCHEMAS}/42")
-    assert (404, True) == (answer.status, "set schema.registry.url" in answer.body["message"])
+    assert (404, True) == (answer.status, "lacks schema 42" in answer.body["message"])
 
 
 async def test_a_registry_that_is_down_is_named():
-    client = reads.SchemaRegistry(f"http://127.0.0.1:{free_ports(1)[0]}")
-    with pytest.raises(reads.ApiError, match="cannot be reached"):
+    client = reads.RegistryOverHttp(f"http://127.0.0.1:{free_ports(1)[0]}")
+    with pytest.raises(reads.ForeignRegistryError, match="cannot be reached"):
         await client.find(42)
     await client.close()
 
@@ -131,7 +130,7 @@ async def test_a_password_may_have_any_character(registry, password):
     place = registry.url.rpartition("@")[2]
     for written in (password, quote(password, safe="")):
         config, _ = load_config(None, {}, [f"schema.registry.url=http://KEY:{written}@{place}"])
-        client = reads.SchemaRegistry(config.schema_registry_url)
+        client = reads.RegistryOverHttp(config.schema_registry_url)
         await client.find(1)
         await client.close()
         sent = base64.b64decode(registry.requests[-1].headers["Authorization"].removeprefix("Basic "))

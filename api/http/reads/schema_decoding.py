@@ -1,0 +1,143 @@
+"""Replaces the keys and values that name a schema by their JSON, which the node's worker process makes.
+
+A key or value that cannot be decoded stays as it is, with the reason. A client learns nothing about a schema that it
+may not read. If the registry cannot be asked, the read fails: it would otherwise show other records the next time.
+"""
+
+from collections.abc import AsyncGenerator, Sequence
+from typing import Final
+
+from api.http.protocol.errors import from_refusal, from_unknown_outcome
+from api.http.protocol.in_flight import request_bytes
+from api.http.reads.batch_records import RecordRuns
+from api.http.reads.record_rendering import DATA_TYPES, FetchedRecord, FramedBytes, as_schema
+from api.http.schemas.schema_rights import may_read
+from broker.errors import OutcomeUnknownError
+from broker.schemas.calls import KnownSchema
+from broker.schemas.client import SchemaClient
+from schemas.errors import RegistryError
+from schemas.framing import SchemaKey, frame_of, name_of
+from schemas.subjects import subject_of
+from wire.errors import RefusedError
+from wire.records import Record
+
+RECORDS_AT_ONCE: Final = 500
+DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""An answer ends after so much JSON, since a few bytes of a payload can become many."""
+
+_Place = tuple[int, bool]
+"""The index of a record, and whether its key is meant."""
+
+
+class RecordDecoder:
+    """Of one request. Its methods raise ApiError."""
+
+    def __init__(self, client: SchemaClient, *, is_v2: bool = False) -> None:
+        self._client = client
+        self._is_v2 = is_v2
+        self._left_bytes = DECODED_BYTES_MAX
+
+    @property
+    def is_full(self) -> bool:
+        return self._left_bytes <= 0
+
+    async def decode_first(self, topic: str, runs: RecordRuns, next_offset: int) -> tuple[RecordRuns, int]:
+        """Decode as many records as the answer takes; also returns the offset from which to continue."""
+        decoded: RecordRuns = []
+        for timestamp_type, records in runs:
+            done: list[Record] = []
+            while len(done) < len(records) and not self.is_full:
+                done += await self._decode(topic, records[len(done) : len(done) + RECORDS_AT_ONCE])
+            decoded += [(timestamp_type, done)] if done else []
+            if len(done) < len(records):
+                return decoded, records[len(done)].offset
+        return decoded, next_offset
+
+    async def decode_all(self, topic: str, runs: RecordRuns) -> AsyncGenerator[RecordRuns]:
+        """Yield all records, in portions of limited size."""
+        for timestamp_type, records in runs:
+            start = 0
+            while start < len(records):
+                self._left_bytes, held_bytes = DECODED_BYTES_MAX, request_bytes().answer_bytes
+                done = await self._decode(topic, records[start : start + RECORDS_AT_ONCE])
+                start += len(done)
+                yield [(timestamp_type, done)]
+                request_bytes().set_answer(held_bytes)
+
+    async def _decode(self, topic: str, records: list[Record]) -> list[Record]:
+        """Decode the first records, one at least."""
+        payloads: dict[SchemaKey, dict[_Place, bytes]] = {}
+        for index, (_, _, key, value, headers) in enumerate(records):
+            for content, is_key in ((key, True), (value, False)):
+                if content is not None and (frame := frame_of(content, headers, is_key=is_key)) is not None:
+                    payloads.setdefault(frame.schema, {})[index, is_key] = frame.payload
+        try:
+            results = await self._convert(topic, records, payloads)
+        except RefusedError as refused:
+            raise from_refusal(refused) from None
+        except OutcomeUnknownError as unknown:
+            raise from_unknown_outcome(unknown) from None
+        left = (index for some in payloads.values() for index, is_key in some if (index, is_key) not in results)
+        return [
+            Record(offset, time_ms, results.get((index, True), key), results.get((index, False), value), headers)
+            for index, (offset, time_ms, key, value, headers) in enumerate(records[: min(left, default=len(records))])
+        ]
+
+    async def _convert(
+        self, topic: str, records: list[Record], payloads: dict[SchemaKey, dict[_Place, bytes]]
+    ) -> dict[_Place, FramedBytes]:
+        results: dict[_Place, FramedBytes] = {}
+        try:
+            schemas, unknown = await self._client.find_all(payloads), "does not exist, or this client may not read it"
+        except RegistryError as error:
+            schemas, unknown = {}, f"cannot be used: {error.message}"
+        for key, some in payloads.items():
+            first_index, is_key = next(iter(some))
+            if self.is_full and first_index > 0:
+                break
+            known = schemas.get(key)
+            if known is None or not await may_read(self._client, known, likely=subject_of(topic, is_key=is_key)):
+                known, converted = None, list[bytes | str]([f"{name_of(key)} {unknown}"] * len(some))
+            else:
+                converted = await self._client.converter.convert(
+                    "decode", known.definition, list(some.values()), is_v2=self._is_v2, bytes_max=self._left_bytes
+                )
+            self._left_bytes -= (size_bytes := sum(map(len, converted)))
+            request_bytes().reserve_answer(size_bytes)
+            for (index, is_key), result in zip(some, converted, strict=False):
+                stored = records[index].key if is_key else records[index].value
+                results[index, is_key] = _framed(key, known, stored or b"", result)
+        return results
+
+
+async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord]) -> None:
+    """Change records from `format=binary` to `format=schema`."""
+    records = [
+        Record(
+            index,
+            0,
+            one.key.data if one.key else None,
+            one.value.data if one.value else None,
+            tuple((header.name, header.value) for header in one.headers),
+        )
+        for index, one in enumerate(fetched)
+    ]
+    held = request_bytes().separate()
+    try:
+        async for [(_, decoded)] in RecordDecoder(client).decode_all("", [("CREATE_TIME", records)]):
+            for index, _, key, value, _ in decoded:
+                fetched[index].key = None if key is None else as_schema(key, index)
+                fetched[index].value = None if value is None else as_schema(value, index)
+            held.reserve_answer(sum(len(one.key or b"") + len(one.value or b"") for one in decoded))
+    finally:
+        held.release()
+
+
+def _framed(key: SchemaKey, known: KnownSchema | None, stored: bytes, result: bytes | str) -> FramedBytes:
+    framed = FramedBytes(stored if isinstance(result, str) else result)
+    framed.schema_id = key if isinstance(key, int) else (known and known.schema.schema_id) or None
+    if isinstance(result, str) or known is None:
+        framed.error = str(result)
+    else:
+        framed.data_type = DATA_TYPES[known.schema.source.schema_type]
+    return framed

@@ -1,0 +1,164 @@
+"""A client of the registry that `schema.registry.url` names, for the schemas of records.
+
+It follows no redirect, and no error repeats the registry's address or its answer.
+"""
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final, TypeVar
+from urllib.parse import quote, unquote, urlsplit
+
+import aiohttp
+import msgspec
+from msgspec import Struct
+
+from broker.schemas.calls import KnownSchema
+from kraft.tls.contexts import public_client_context
+from kraft.tls.renewed_context import RenewedContext
+from schemas.errors import RegistryError
+from schemas.framing import SchemaKey, name_of
+from schemas.model import (
+    LATEST,
+    REFERENCES_MAX,
+    SCHEMA_BYTES_MAX,
+    SchemaReference,
+    SchemaSource,
+    SchemaType,
+    StoredSchema,
+)
+from schemas.registry import definition_of
+from wire.errors import ErrorCode, RefusedError
+
+ANSWER_S: Final = 5.0
+"""For a schema with all that it refers to."""
+CONNECTIONS_MAX: Final = 4
+
+T = TypeVar("T")
+
+
+class ForeignRegistryError(RefusedError):
+    def __init__(self, problem: str) -> None:
+        super().__init__(ErrorCode.NETWORK_EXCEPTION, f"the schema registry of schema.registry.url {problem}")
+
+
+class _Registered(Struct, rename="camel"):
+    schema: str
+    schema_type: SchemaType = "AVRO"
+    references: tuple[SchemaReference, ...] | None = None
+    id: int = 0
+    version: int = 0
+
+    def source(self) -> SchemaSource:
+        return SchemaSource(schema_type=self.schema_type, text=self.schema, references=self.references or ())
+
+
+class RegistryOverHttp:
+    """`url` may have a user and a password."""
+
+    def __init__(self, url: str) -> None:
+        parts = urlsplit(url.rstrip("/"))
+        login, _, place = parts.netloc.rpartition("@")
+        self._url = parts._replace(netloc=place).geturl()
+        self._headers = {"User-Agent": "kraft"} | ({"Authorization": _basic_login(login)} if login else {})
+        self._session: aiohttp.ClientSession | None = None
+
+    async def find(self, key: SchemaKey, *, subject: str | None = None) -> KnownSchema | None:
+        """None if the registry lacks the schema, or one that it refers to. Only with `subject` it has subjects."""
+        path = f"/schemas/ids/{key}" if isinstance(key, int) else f"/schemas/guids/{key}"
+        async with _explained_failures():
+            if (first := await self._get(path, _Registered)) is None:
+                return None
+            if (others := await self._references(first, key)) is None:
+                return None
+            schema_id = key if isinstance(key, int) else first.id
+            subjects = [] if subject is None else await self._subjects(first, schema_id, subject)
+        try:
+            definition = definition_of(first.source(), others.__getitem__)
+        except RegistryError as error:
+            raise ForeignRegistryError(f"has an unusable {name_of(key)}: {error.message}") from None
+        return KnownSchema(StoredSchema(schema_id=schema_id, source=first.source()), definition, frozenset(subjects))
+
+    async def _subjects(self, schema: _Registered, schema_id: int, subject: str) -> list[str]:
+        """A schema that was found by its GUID may come without an id: then only the subject can say if it has it."""
+        if schema_id:
+            return await self._get(f"/schemas/ids/{schema_id}/subjects?deleted=true", list[str]) or []
+        body = {"schema": schema.schema, "schemaType": schema.schema_type, "references": schema.references or ()}
+        found = await self._get(f"/subjects/{quote(subject, safe='')}?deleted=true", _Registered, body=body)
+        return [] if found is None else [subject]
+
+    async def find_version(self, subject: str, version: int) -> tuple[int, int] | None:
+        async with _explained_failures():
+            found = await self._get(_path_of(subject, version), _Registered)
+        return None if found is None else (found.id, found.version)
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    async def _references(self, first: _Registered, key: SchemaKey) -> dict[SchemaReference, SchemaSource] | None:
+        others: dict[SchemaReference, SchemaSource] = {}
+        left_bytes, waiting = SCHEMA_BYTES_MAX - len(first.schema), list(first.references or ())
+        while waiting:
+            if (reference := waiting.pop()) in others:
+                continue
+            if len(others) == REFERENCES_MAX:
+                raise ForeignRegistryError(f"has a {name_of(key)} that refers to more than {REFERENCES_MAX} others")
+            path = _path_of(reference.subject, reference.version)
+            if (other := await self._get(path, _Registered, bytes_max=left_bytes)) is None:
+                return None
+            left_bytes -= len(other.schema)
+            others[reference] = other.source()
+            waiting += other.references or ()
+        return others
+
+    async def _get(
+        self, path: str, kind: type[T], *, bytes_max: int = SCHEMA_BYTES_MAX, body: object = None
+    ) -> T | None:
+        """None for a 404. A look-up has a `body`."""
+        if self._session is None:
+            # aiohttp's own context trusts no authority here (`api/http_imports.py`).
+            is_encrypted = self._url.lower().startswith("https:")
+            tls = RenewedContext("schema registry", public_client_context) if is_encrypted else True
+            connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
+            self._session = aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), headers=self._headers
+            )
+        method, sent = ("GET", None) if body is None else ("POST", msgspec.to_builtins(body))
+        async with self._session.request(method, self._url + path, json=sent, allow_redirects=False) as answer:
+            if answer.status == 404:
+                return None
+            if answer.status != 200:
+                raise ForeignRegistryError(f"answered with status {answer.status}")
+            received = bytearray()
+            async for piece in answer.content.iter_any():
+                received += piece
+                if len(received) > bytes_max:
+                    raise ForeignRegistryError(f"has more than {SCHEMA_BYTES_MAX:,} bytes for a schema")
+        return msgspec.json.decode(received, type=kind)
+
+
+def _path_of(subject: str, version: int) -> str:
+    return f"/subjects/{quote(subject, safe='')}/versions/{'latest' if version == LATEST else version}"
+
+
+@asynccontextmanager
+async def _explained_failures() -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            yield
+    except TimeoutError:
+        raise ForeignRegistryError(f"did not answer within {ANSWER_S:g} s") from None
+    except aiohttp.ClientSSLError:
+        raise ForeignRegistryError("has no certificate that this node trusts") from None
+    except aiohttp.ClientError:
+        raise ForeignRegistryError("cannot be reached") from None
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise ForeignRegistryError("answered with something else than a schema") from None
+
+
+def _basic_login(login: str) -> str:
+    """The header for a percent-encoded `user:password`: in Latin-1, as Confluent's registry reads it, if that fits."""
+    text = unquote(login if ":" in login else f"{login}:")
+    return "Basic " + base64.b64encode(text.encode("latin-1" if max(text) <= "\xff" else "utf-8")).decode()

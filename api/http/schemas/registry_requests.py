@@ -1,0 +1,91 @@
+"""What the registry's routes share: their table of errors, the parts of their paths, and the audit of their changes.
+
+The node's other routes use some of the same codes with other meanings.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import wraps
+from typing import Any, Final, TypeVar
+
+import msgspec
+from aiohttp import web
+
+from api.http.protocol import json_guard
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import ApiError
+from api.http.protocol.query import parse_integer
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import parse_json_body
+from api.http.routing.paths import path_text
+from api.http.routing.route import Handler
+from api.http.schemas.bodies import Unsupported
+from broker.access.changes import Fields, log_change
+from broker.calls.messages import Answer, BrokerCall
+from broker.schemas.client import SchemaClient
+from schemas.errors import Code, RegistryError, shorten
+from schemas.model import LATEST, NUMBER_MAX
+from schemas.subjects import subject_named
+from wire.errors import RefusedError
+
+T = TypeVar("T")
+_unsupported: Final = msgspec.json.Decoder(Unsupported)
+
+
+def registry_route(handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> Handler:
+    """Wrap a handler, so that a refusal of the registry is answered with the registry's code."""
+
+    @wraps(handler)
+    async def route(request: web.Request) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except RegistryError as error:
+            raise ApiError(error.code.status, error.code.value, error.message) from None
+
+    return route
+
+
+def registry_of(request: web.Request) -> SchemaClient:
+    return context_of(request).node.schemas
+
+
+def ask(request: web.Request, call: BrokerCall[Answer]) -> Awaitable[Answer]:
+    return registry_of(request).ask(call)
+
+
+def subject_in(request: web.Request) -> str:
+    return subject_named(path_text(request, "subject"))
+
+
+def version_in(request: web.Request) -> int:
+    text = request.match_info["version"]
+    number = LATEST if text.lower() == "latest" else parse_integer(text)
+    if number is None or not (number == LATEST or 1 <= number <= NUMBER_MAX):
+        message = (
+            f"The specified version {shorten(text)!r} is not a valid version id: give 1 to {NUMBER_MAX}, or latest"
+        )
+        raise RegistryError(Code.INVALID_VERSION, message)
+    return number
+
+
+async def body_of(request: web.Request, kind: type[T]) -> T:
+    """Parse the body that the route declares, and refuse fields whose effect this registry lacks."""
+    body = await read_body(request, context_of(request).settings)
+    parsed = await parse_json_body(request, kind, body)
+    (await json_guard.decode(_unsupported, body)).refuse()
+    return parsed
+
+
+@contextmanager
+def audited_change(change: str, **fields: Any) -> Iterator[Fields]:
+    """Log a change with its outcome. The block may add fields, or clear them if it has changed nothing."""
+    logged, outcome = {"change": change, **fields}, "unknown"
+    try:
+        yield logged
+        outcome = "done"
+    except (RegistryError, RefusedError) as error:
+        outcome = error.code.name
+        raise
+    finally:
+        if logged:
+            log_change(logged, outcome)

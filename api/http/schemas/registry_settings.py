@@ -1,0 +1,154 @@
+"""`/config` and `/mode`: the level of compatibility and the mode, of all subjects and of each.
+
+Also what clients ask about the registry as a whole.
+"""
+
+from enum import StrEnum
+from typing import Final, TypeVar
+
+from aiohttp import web
+from msgspec import field
+
+from api.http.access.needs import ALTER_CONFIGS
+from api.http.access.rights import client_rights
+from api.http.protocol.answers import Answer
+from api.http.protocol.query import LenientQuery
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import query_of
+from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
+from api.http.schemas.registry_requests import ask, audited_change, body_of, subject_in
+from broker.schemas import calls
+from metadata.access.acls import CLUSTER_NAME
+from schemas.errors import Code, RegistryError, shorten
+from schemas.model import GLOBAL, Level, Mode, SubjectSettings
+from schemas.registry import subject_not_found
+
+API_VERSION: Final = "8.1.0"
+"""Clients choose features by the release of Confluent's registry whose API they find."""
+
+Choice = TypeVar("Choice", bound=StrEnum)
+
+
+class SettingQuery(LenientQuery):
+    default_to_global: bool = field(default=False, name="defaultToGlobal")
+    """If the subject has none of its own, return that of all subjects instead of an error."""
+
+
+class ModeQuery(LenientQuery):
+    force: bool = False
+    """Allow IMPORT although there are schemas."""
+
+
+class RegistryClusters(Answer, rename="kebab"):
+    kafka_cluster: str
+    schema_registry_cluster: str
+
+
+class RegistryScope(Answer):
+    clusters: RegistryClusters
+
+
+class RegistryId(Answer):
+    id: str
+    scope: RegistryScope
+
+
+class RegistryVersion(Answer, rename="camel"):
+    version: str
+    """The release of Confluent's registry whose API this one follows."""
+    commit_id: str
+
+
+def _subject(request: web.Request) -> str:
+    return subject_in(request) if "subject" in request.match_info else GLOBAL
+
+
+def _choice(kind: type[Choice], text: str | None, code: Code, name: str) -> Choice:
+    try:
+        return kind((text or "").upper())
+    except ValueError:
+        raise RegistryError(code, f"Invalid {name} {shorten(text or '')!r}: use one of {', '.join(kind)}") from None
+
+
+async def _settings(request: web.Request) -> SubjectSettings:
+    subject = _subject(request)
+    own, in_force = await ask(request, calls.GetSubjectSettings(subject))
+    return in_force if subject == GLOBAL or query_of(request, SettingQuery).default_to_global else own
+
+
+async def get_level(request: web.Request) -> web.Response:
+    settings = await _settings(request)
+    if settings.level is None:
+        message = f"Subject {settings.subject!r} does not have subject-level compatibility configured"
+        raise RegistryError(Code.NO_LEVEL, message)
+    return json_reply(CurrentLevel(compatibility_level=settings.level))
+
+
+async def get_mode(request: web.Request) -> web.Response:
+    settings = await _settings(request)
+    if settings.mode is None:
+        raise RegistryError(Code.NO_MODE, f"Subject {settings.subject!r} does not have subject-level mode configured")
+    return json_reply(CurrentMode(mode=settings.mode))
+
+
+async def put_level(request: web.Request) -> web.Response:
+    subject, body = _subject(request), await body_of(request, LevelUpdate)
+    level = _choice(Level, body.compatibility or body.compatibility_level, Code.INVALID_LEVEL, "compatibility level")
+    with audited_change("set schema compatibility", subject=subject, compatibility=level.value):
+        await ask(request, calls.SetSubjectLevel(subject, level))
+    return json_reply(UpdatedLevel(compatibility=level))
+
+
+async def put_mode(request: web.Request) -> web.Response:
+    query, subject, body = query_of(request, ModeQuery), _subject(request), await body_of(request, ModeUpdate)
+    mode = _choice(Mode, body.mode, Code.INVALID_MODE, "mode")
+    if mode is Mode.IMPORT:
+        client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)
+    with audited_change("set schema mode", subject=subject, mode=mode.value):
+        await ask(request, calls.SetSubjectMode(subject, mode, query.force))
+    return json_reply(CurrentMode(mode=mode))
+
+
+async def delete_level(request: web.Request) -> web.Response:
+    """Answers with the former level."""
+    subject = _subject(request)
+    own, in_force = await ask(request, calls.GetSubjectSettings(subject))
+    if own.level is not None:
+        with audited_change("set schema compatibility", subject=subject, compatibility=None):
+            await ask(request, calls.SetSubjectLevel(subject, None))
+    elif subject != GLOBAL:
+        raise subject_not_found(subject)
+    assert in_force.level is not None
+    return json_reply(CurrentLevel(compatibility_level=in_force.level))
+
+
+async def delete_mode(request: web.Request) -> web.Response:
+    """Answers with the former mode."""
+    subject = _subject(request)
+    own, in_force = await ask(request, calls.GetSubjectSettings(subject))
+    if own.mode is not None:
+        with audited_change("set schema mode", subject=subject, mode=None):
+            await ask(request, calls.SetSubjectMode(subject, None))
+    elif subject != GLOBAL:
+        raise subject_not_found(subject)
+    assert in_force.mode is not None
+    return json_reply(CurrentMode(mode=in_force.mode))
+
+
+async def list_contexts(_request: web.Request) -> web.Response:
+    return json_reply(["."])
+
+
+async def list_associations(_request: web.Request) -> web.Response:
+    return json_reply([])
+
+
+async def get_id(request: web.Request) -> web.Response:
+    cluster_id = context_of(request).node.cluster_id
+    clusters = RegistryClusters(kafka_cluster=cluster_id, schema_registry_cluster="schema-registry")
+    return json_reply(RegistryId(id=cluster_id, scope=RegistryScope(clusters=clusters)))
+
+
+async def get_version(_request: web.Request) -> web.Response:
+    return json_reply(RegistryVersion(version=API_VERSION, commit_id="kraft"))

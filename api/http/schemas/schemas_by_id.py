@@ -1,0 +1,155 @@
+"""`/schemas` and `T/schemas/{schema_id}`: schemas by id or GUID, and the list of all."""
+
+from typing import Final
+from uuid import UUID
+
+from aiohttp import web
+from msgspec import field
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, ApiError, bad_request
+from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.long_lists import array_reply
+from api.http.protocol.query import SHOWN_MAX, parse_integer
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import query_of
+from api.http.routing.paths import find_topic
+from api.http.schemas.bodies import (
+    DeletedQuery,
+    SchemaQuery,
+    SubjectVersion,
+    registered_schema,
+    schema_string,
+    schema_text,
+)
+from api.http.schemas.foreign_registry import ForeignRegistryError
+from api.http.schemas.registry_requests import ask, registry_of
+from api.http.schemas.schema_rights import check_schema, visible_subjects
+from api.http.schemas.subjects import SubjectsQuery, text_reply
+from broker.schemas import calls
+from broker.schemas.calls import KnownSchema
+from broker.steps import runs
+from schemas.errors import shorten
+from schemas.framing import SchemaKey
+from schemas.model import NUMBER_MAX, SCHEMA_TYPES, StoredSchema, StoredVersion
+from schemas.registry import schema_not_found, size_of
+from schemas.subjects import subject_of
+
+LISTED_MAX: Final = 1_000
+SUBJECTS_AT_ONCE: Final = 200
+SCHEMAS_AT_ONCE: Final = 20
+
+
+class RecordSchema(Answer):
+    """A schema as the registry has it."""
+
+    schema_id: int
+    schema_type: str
+    """`AVRO`, `JSON` or `PROTOBUF`."""
+    schema: str
+    references: list[str]
+    """The schemas that it refers to, also through others."""
+
+
+class IdQuery(SchemaQuery):
+    subject: str = ""
+    """A subject that has the schema; it only makes the check of rights quicker."""
+
+
+class SchemasQuery(SubjectsQuery):
+    latest_only: bool = field(default=False, name="latestOnly")
+    """Only the last version of each subject."""
+
+
+def _key_in(request: web.Request) -> SchemaKey:
+    text = request.match_info.get("guid") or request.match_info["schema_id"]
+    try:
+        key = UUID(text) if "guid" in request.match_info else parse_integer(text)
+    except ValueError:
+        key = None
+    if key is None or (isinstance(key, int) and not 0 <= key <= NUMBER_MAX):
+        raise schema_not_found(repr(shorten(text)))
+    return key
+
+
+async def _find(request: web.Request, likely: str = "") -> KnownSchema:
+    """A schema of our registry, also while the node decodes with a foreign one."""
+    client, key = registry_of(request), _key_in(request)
+    known = (await client.load_own([key]))[key] if client.is_foreign else await client.find(key)
+    if known is None:
+        raise schema_not_found(key)
+    await check_schema(client, known, likely=likely)
+    return known
+
+
+async def get_schema(request: web.Request) -> web.Response:
+    query = query_of(request, IdQuery)
+    return json_reply(schema_string((await _find(request, query.subject)).schema, query.format))
+
+
+async def get_schema_text(request: web.Request) -> web.Response:
+    query = query_of(request, IdQuery)
+    return text_reply(schema_text((await _find(request, query.subject)).schema, query.format))
+
+
+async def _versions_with(request: web.Request, query: DeletedQuery) -> list[StoredVersion]:
+    versions = await ask(request, calls.ListSchemaVersions((await _find(request)).schema.schema_id))
+    visible = set(await visible_subjects([one.subject for one in versions if query.deleted or not one.is_deleted]))
+    return [one for one in versions if one.subject in visible and (query.deleted or not one.is_deleted)]
+
+
+async def list_subjects_with(request: web.Request) -> web.StreamResponse:
+    query = query_of(request, DeletedQuery)
+    subjects = dict.fromkeys(one.subject for one in await _versions_with(request, query))
+    return await array_reply(request, query.page_of(list(subjects)))
+
+
+async def list_versions_with(request: web.Request) -> web.StreamResponse:
+    query = query_of(request, DeletedQuery)
+    versions = query.page_of(await _versions_with(request, query))
+    return await array_reply(request, (SubjectVersion(subject=one.subject, version=one.version) for one in versions))
+
+
+async def list_schemas(request: web.Request) -> web.StreamResponse:
+    query = query_of(request, SchemasQuery)
+    end = query.offset + (query.limit if 0 < query.limit < LISTED_MAX else LISTED_MAX)
+    versions: list[StoredVersion] = []
+    for some in runs(
+        await visible_subjects(await ask(request, calls.ListSubjects(query.prefix, "with"))), SUBJECTS_AT_ONCE
+    ):
+        if len(versions) < end:
+            versions += await ask(request, calls.ListSubjectVersions(some, query.selection, query.latest_only))
+    versions = versions[query.offset : end]
+    schemas: dict[SchemaKey, StoredSchema] = {}
+    for ids in runs(list[SchemaKey]({one.schema_id for one in versions}), SCHEMAS_AT_ONCE):
+        found = {key: known.schema for key, known in (await registry_of(request).load_own(ids)).items() if known}
+        request_bytes().reserve_answer(sum(map(size_of, found.values())))
+        schemas |= found
+    listed = (registered_schema(one, schemas[one.schema_id], "") for one in versions if one.schema_id in schemas)
+    return await array_reply(request, listed)
+
+
+async def list_types(_request: web.Request) -> web.Response:
+    return json_reply(SCHEMA_TYPES)
+
+
+async def get_record_schema(request: web.Request) -> web.Response:
+    """Answers with the node's codes, and from the foreign registry if there is one."""
+    topic, client = await find_topic(context_of(request), request), registry_of(request)
+    text = request.match_info["schema_id"]
+    schema_id = parse_integer(text)
+    if schema_id is None or not 0 <= schema_id <= NUMBER_MAX:
+        raise bad_request(f"schema_id must be a whole number from 0 to {NUMBER_MAX}, not {text[:SHOWN_MAX]!r}")
+    try:
+        known = await client.find(schema_id)
+    except ForeignRegistryError as error:
+        raise ApiError(502, BAD_GATEWAY, error.message) from None
+    if known is None:
+        raise ApiError(404, NOT_FOUND, f"the schema registry lacks schema {schema_id} or one that it refers to")
+    if not client.is_foreign:
+        await check_schema(client, known, likely=subject_of(topic.name, is_key=False))
+    source, references = known.schema.source, [file.text for file in known.definition.files[:-1]]
+    return json_reply(
+        RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)
+    )

@@ -1,0 +1,51 @@
+"""`POST T/records:encode`: encode JSON by a schema without writing it, for clients that build their own batches."""
+
+from typing import Annotated, Final
+
+from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import json_body_of
+from api.http.routing.paths import find_topic
+from api.http.writes.records_v3 import SchemaIdField
+from api.http.writes.schema_encoding import SchemaChoice, choose_schema, encode_documents
+
+DOCUMENTS_MAX: Final = 10_000
+
+
+class EncodeRequest(Struct, forbid_unknown_fields=True, kw_only=True):
+    documents: Annotated[list[bytes], Meta(max_length=DOCUMENTS_MAX)]
+    """Each is JSON, in base64."""
+    subject: str | None = None
+    """The subject whose latest schema encodes them; by default `TOPIC-value`."""
+    schema_id: SchemaIdField | None = None
+
+
+class EncodedDocument(Answer):
+    data: bytes | UnsetType = UNSET
+    """The key or value, with the schema's id before the payload."""
+    error: str | UnsetType = UNSET
+    """Instead of `data`: the place that does not fit the schema, and why."""
+
+
+class EncodeResponse(Answer):
+    schema_id: int
+    results: list[EncodedDocument]
+
+
+async def post_encode(request: web.Request) -> web.Response:
+    context = context_of(request)
+    topic, client = await find_topic(context, request), context.node.schemas
+    body = await json_body_of(request, EncodeRequest)
+    subject = f"{topic.name}-value" if body.subject is None else body.subject
+    known, _, _ = await choose_schema(
+        client, SchemaChoice(topic.name, is_key=False, schema_id=body.schema_id, subject=subject)
+    )
+    results = [
+        EncodedDocument(error=one) if isinstance(one, str) else EncodedDocument(data=one)
+        for one in await encode_documents(client, known, body.documents)
+    ]
+    return json_reply(EncodeResponse(schema_id=known.schema.schema_id, results=results))

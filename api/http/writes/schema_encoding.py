@@ -1,0 +1,219 @@
+"""Encodes the keys and values that a client writes as JSON by their schemas, in the node's worker process.
+
+The refusals have the node's codes, as all of a produce do; `schema_error_code` has the registry's.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec import UNSET
+
+from api.http.access.needs import REGISTER_SCHEMA
+from api.http.access.rights import client_rights
+from api.http.protocol import json_guard
+from api.http.protocol.errors import SERIALIZATION, ApiError, bad_request, from_refusal
+from api.http.protocol.in_flight import request_bytes
+from api.http.reads.record_rendering import DATA_TYPES, SchemaDataType
+from api.http.schemas.schema_rights import check_schema, check_version
+from api.http.schemas.subjects import register_audited
+from api.http.writes.records_v3 import Data, EncodedData, ProduceResponseData, SchemaData
+from broker.errors import OutcomeUnknownError
+from broker.schemas.calls import KnownSchema, RegisterSchema
+from broker.schemas.client import SchemaClient
+from broker.steps import Pace
+from schemas.decisions import check_source
+from schemas.errors import Code, RegistryError, invalid_schema
+from schemas.framing import prefix_of
+from schemas.model import LATEST, SchemaSource
+from schemas.registry import schema_not_found
+from schemas.subjects import subject_named, subject_of, topic_of
+from wire.errors import RefusedError
+from wire.record_batch import RecordFields
+
+SCHEMAS_MAX: Final = 100
+"""Different ways to name a schema in one request."""
+_NULL: Final = b"null"
+_SCHEMA_TYPES: Final = {data_type: schema_type for schema_type, data_type in DATA_TYPES.items()}
+_plain_data: Final[msgspec.json.Decoder[Data]] = msgspec.json.Decoder(Data)
+
+
+class SchemaChoice(NamedTuple):
+    """How a client names the schema of a key or value; without any of it, the latest of the topic's subject."""
+
+    topic: str
+    is_key: bool
+    data_type: SchemaDataType | None = None
+    schema_id: int | None = None
+    subject: str | None = None
+    version: int | None = None
+    text: str | None = None
+
+    @property
+    def part(self) -> str:
+        return "key" if self.is_key else "value"
+
+
+class Chosen(NamedTuple):
+    known: KnownSchema
+    subject: str | None
+    version: int | None
+
+
+def serialization_error(message: str, code: Code | None = None) -> ApiError:
+    return ApiError(422, SERIALIZATION, message, details={} if code is None else {"schema_error_code": code.value})
+
+
+async def choose_schema(client: SchemaClient, choice: SchemaChoice) -> Chosen:
+    """Find the schema, or register it if the client has sent its text. Raises ApiError."""
+    if (choice.schema_id is not None) + (choice.version is not None) + (choice.text is not None) > 1:
+        raise bad_request(
+            f"the {choice.part} may have one of schema_id, schema_version and schema: leave out the others"
+        )
+    try:
+        chosen = await _find(client, choice)
+    except RegistryError as error:
+        if choice[2:] == SchemaChoice(*choice[:2])[2:] and error.code is Code.SUBJECT_NOT_FOUND:
+            subject = subject_of(choice.topic, is_key=choice.is_key)
+            raise bad_request(
+                f"{choice.part}.type is missing: name BINARY, JSON or STRING, or register a schema for {subject!r}"
+            ) from None
+        raise serialization_error(f"the schema of the {choice.part}: {error.message}", error.code) from None
+    except (RefusedError, OutcomeUnknownError) as error:  # no record is in doubt
+        raise from_refusal(RefusedError(error.code, error.message)) from None
+    found_type = DATA_TYPES[chosen.known.schema.source.schema_type]
+    if choice.data_type not in (None, found_type):
+        raise serialization_error(
+            f"the schema of the {choice.part} is of the type {found_type}, not {choice.data_type}"
+        )
+    return chosen
+
+
+async def _find(client: SchemaClient, choice: SchemaChoice) -> Chosen:
+    usual = subject_of(choice.topic, is_key=choice.is_key)
+    subject = usual if choice.subject is None else subject_named(choice.subject)
+    if choice.schema_id is not None:
+        if (known := await client.find(choice.schema_id)) is None:
+            raise schema_not_found(choice.schema_id)
+        if not client.is_foreign:
+            await check_schema(client, known, likely=subject)
+        return Chosen(known, None, None)
+    version = LATEST if choice.version is None else choice.version
+    if choice.text is not None:
+        if choice.data_type is None:
+            raise invalid_schema("with schema, type must be AVRO, JSONSCHEMA or PROTOBUF")
+        source = SchemaSource(schema_type=_SCHEMA_TYPES[choice.data_type], text=choice.text)
+        check_source(source)
+        client_rights().require(REGISTER_SCHEMA[0], topic_of(subject))
+        version = (await register_audited(client, RegisterSchema(subject, source))).version.version
+    elif not client.is_foreign:
+        await check_version(client, subject, version)
+    known, version = await client.find_version(subject, version)
+    return Chosen(known, subject, version)
+
+
+async def encode_documents(
+    client: SchemaClient, known: KnownSchema, documents: Sequence[bytes], *, is_v2: bool = False
+) -> list[bytes | str]:
+    """Return each document as a framed payload, or why it does not fit."""
+    prefix, results = prefix_of(known.schema.schema_id), list[bytes | str]()
+    while len(results) < len(documents):
+        try:
+            some = await client.converter.convert(
+                "encode", known.definition, documents[len(results) :], is_v2=is_v2, bytes_max=1 << 22
+            )
+        except RefusedError as refused:
+            raise from_refusal(refused) from None
+        request_bytes().reserve_body(sum(map(len, some)))  # defaults can make a payload far larger than its JSON
+        results += [one if isinstance(one, str) else prefix + one for one in some]
+    return results
+
+
+async def encode_records(client: SchemaClient, records: Sequence[Any], topics: Sequence[str]) -> dict[int, ApiError]:
+    """Replace each `SchemaData` in the records by what is stored; returns the errors by the index of their record."""
+    errors: dict[int, ApiError] = {}
+    waiting: dict[SchemaChoice, dict[int, bytes]] = {}
+    pace = Pace()
+    for index, (record, topic) in enumerate(zip(records, topics, strict=True)):
+        await pace.pause_if_due()
+        for part in ("key", "value"):
+            if not isinstance(data := getattr(record, part), SchemaData):
+                continue
+            try:
+                if (choice := _choice_of(data, topic, part)) is None:
+                    setattr(record, part, _plain(data, part))
+                elif choice in waiting or len(waiting) < SCHEMAS_MAX:
+                    waiting.setdefault(choice, {})[index] = bytes(data.data)
+                else:
+                    errors[index] = bad_request(
+                        f"the request names more than {SCHEMAS_MAX} schemas: send fewer records"
+                    )
+            except ApiError as error:
+                errors.setdefault(index, error)
+    for choice, documents in waiting.items():
+        errors = await _encode_some(client, choice, documents, records) | errors
+    return errors
+
+
+async def _encode_some(
+    client: SchemaClient, choice: SchemaChoice, documents: dict[int, bytes], records: Sequence[Any]
+) -> dict[int, ApiError]:
+    try:
+        known, subject, version = await choose_schema(client, choice)
+    except ApiError as error:
+        if error.status not in (400, 422):  # rights and availability concern the request
+            raise
+        return dict.fromkeys(documents, error)
+    schema_id, data_type = known.schema.schema_id, DATA_TYPES[known.schema.source.schema_type]
+    results = iter(await encode_documents(client, known, [one for one in documents.values() if one != _NULL]))
+    errors, pace = {}, Pace()
+    for index, document in documents.items():
+        await pace.pause_if_due()
+        result = None if document == _NULL else next(results)
+        if isinstance(result, str):
+            errors[index] = serialization_error(f"the {choice.part} does not fit schema {schema_id}: {result}")
+        else:
+            receipt = ProduceResponseData(data_type, len(result or b""), schema_id, subject or UNSET, version or UNSET)
+            setattr(records[index], choice.part, EncodedData(result, receipt))
+    return errors
+
+
+def _choice_of(data: SchemaData, topic: str, part: str) -> SchemaChoice | None:
+    """None if the data is stored as it is."""
+    names = [None if one is UNSET else one for one in (data.schema_id, data.subject, data.schema_version, data.schema)]
+    if data.type in ("BINARY", "JSON", "STRING"):
+        if any(one is not None for one in names):
+            raise bad_request(f"{part}.type {data.type} takes no schema: leave it out, or name the type of the schema")
+        return None
+    if data.subject_name_strategy not in (UNSET, None, "TOPIC_NAME"):
+        raise bad_request(f"{part}.subject_name_strategy can only be TOPIC_NAME: name the subject instead")
+    return SchemaChoice(topic, part == "key", data.type or None, *names)  # type: ignore[arg-type]  # in their order
+
+
+def _plain(data: SchemaData, part: str) -> Data:
+    try:
+        return _plain_data.decode(msgspec.json.encode({"type": data.type, "data": data.data}))
+    except msgspec.ValidationError as error:
+        raise bad_request(f"{part}.{json_guard.explain(str(error))}") from None
+
+
+def stored_bytes(records: Sequence[RecordFields]) -> int:
+    """The size of the keys and values, which may exceed that of the body from which they were encoded."""
+    return sum(len(key or b"") + len(value or b"") for key, value, _, _ in records)
+
+
+async def encode_v2(
+    client: SchemaClient, choice: SchemaChoice, documents: list[bytes | None]
+) -> tuple[list[bytes | None], int | None]:
+    """Encode the keys or the values of a v2 request, all or none; also returns the id of their schema."""
+    if not (given := [one for one in documents if one is not None]):
+        return documents, None
+    known = (await choose_schema(client, choice)).known
+    results = iter(await encode_documents(client, known, given, is_v2=True))
+    encoded: list[bytes | None] = []
+    for index, document in enumerate(documents):
+        if isinstance(result := None if document is None else next(results), str):
+            schema_id = known.schema.schema_id
+            raise serialization_error(f"records[{index}].{choice.part} does not fit schema {schema_id}: {result}")
+        encoded.append(result)
+    return encoded, known.schema.schema_id

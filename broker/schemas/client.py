@@ -1,0 +1,188 @@
+"""The registry as every node uses it: asks the coordinator until it answers, and keeps the schemas that it has seen.
+
+The schema of an id never changes (C1), so a kept one is served while the coordinator moves. Only a permanent deletion
+ends it. With `schema.registry.url` the schemas of records come from that registry, and ours takes no changes.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, Protocol
+
+from broker.calls.messages import Answer, BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.schemas import calls
+from broker.schemas.calls import KnownSchema
+from broker.schemas.worker_process import WorkerProcess
+from schemas.copies import RegistryCopy
+from schemas.errors import Code, RegistryError
+from schemas.framing import SchemaKey
+from schemas.registry import ENTRY_BYTES, size_of
+from wire.errors import ErrorCode, RefusedError
+
+WAIT_S: Final = 15.0
+"""How long a request waits for a coordinator: longer than the election of the next one takes."""
+PAUSE_S: Final = 0.01
+PAUSE_S_MAX: Final = 0.25
+KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
+FRESH_S: Final = 60.0
+"""After so long a kept schema is asked for again, and kept if that fails."""
+REFRESH_S: Final = 0.25
+PASSING: Final = frozenset(
+    {
+        ErrorCode.BROKER_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    }
+)
+
+
+class ForeignRegistry(Protocol):
+    """Its methods raise RefusedError if it fails."""
+
+    async def find(self, key: SchemaKey, *, subject: str | None) -> KnownSchema | None:
+        """The result has subjects only if the caller names one that it looks for."""
+
+    async def find_version(self, subject: str, version: int) -> tuple[int, int] | None:
+        """Return the id and the number of a version."""
+
+
+class _Kept(NamedTuple):
+    known: KnownSchema
+    size_bytes: int
+    fresh_until_s: float
+
+
+class SchemaClient:
+    """Used on the node's loop. Its methods raise RegistryError, RefusedError or OutcomeUnknownError."""
+
+    def __init__(self, send: Callable[[BrokerCall[Any]], Awaitable[Any]], *, is_foreign: bool = False) -> None:
+        self.is_foreign = is_foreign
+        self.foreign: ForeignRegistry | None = None
+        """Set by the HTTP API, which has the client for it."""
+        self.converter = WorkerProcess("conversion")
+        self.validator = WorkerProcess("validation")
+        """Apart from `converter`, so that no reader delays a producer."""
+        self.counts = Counter[str]()
+        self._send = send
+        self._now_s = asyncio.get_running_loop().time
+        self._kept: dict[SchemaKey, _Kept] = {}
+        self._kept_bytes = 0
+
+    async def close(self) -> None:
+        await self.converter.close()
+        await self.validator.close()
+
+    async def ask(self, call: BrokerCall[Answer], *, wait_s: float = WAIT_S) -> Answer:
+        """Repeat the call for `wait_s` while the coordinator moves."""
+        if self.is_foreign and isinstance(call, (*calls.ADDING_CALLS, calls.DeleteVersions)):
+            message = "this node uses the registry of its setting schema.registry.url: change that one, or unset it"
+            raise RegistryError(Code.NOT_PERMITTED, message)
+        deadline_s, pause_s, is_in_doubt = self._now_s() + wait_s, PAUSE_S, False
+        while True:
+            try:
+                answer: Answer = await self._send(call)
+            except (RefusedError, OutcomeUnknownError) as error:
+                is_in_doubt |= isinstance(error, OutcomeUnknownError)
+                if error.code not in PASSING or (is_in_doubt and isinstance(call, calls.DeleteVersions)):
+                    raise  # a second deletion would be refused, although the first one has worked
+                if self._now_s() + pause_s >= deadline_s:
+                    kind = OutcomeUnknownError if is_in_doubt else RefusedError
+                    raise kind(error.code, f"the schema registry is not available: {error.message}") from None
+            else:
+                return answer
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    # ---- schemas by id
+
+    def kept(self, key: SchemaKey) -> KnownSchema | None:
+        """The schema, if this node need not ask for it. It may have more subjects by now."""
+        kept = self._kept.get(key)
+        return kept.known if kept is not None and self._now_s() < kept.fresh_until_s else None
+
+    async def find(self, key: SchemaKey) -> KnownSchema | None:
+        """The schema that a record names."""
+        return self.kept(key) or (await self.find_all([key])).get(key)
+
+    async def find_all(
+        self, keys: Collection[SchemaKey], *, subject: str | None = None
+    ) -> dict[SchemaKey, KnownSchema]:
+        """Those of the schemas that exist. One that seems to lack `subject` is asked for again."""
+        found: dict[SchemaKey, KnownSchema] = {}
+        stale, missing = list[SchemaKey](), list[SchemaKey]()
+        for key in keys:
+            kept = self._kept.get(key)
+            if kept is None or (subject is not None and subject not in kept.known.subjects):
+                missing.append(key)
+            else:
+                found[key] = kept.known
+                if self._now_s() >= kept.fresh_until_s:
+                    self._keep(key, kept.known)
+                    stale.append(key)
+        answered = await self._load(missing, subject)
+        if stale and not self.is_foreign:
+            with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
+                async with asyncio.timeout(REFRESH_S):
+                    answered |= await self.load_own(stale)
+        for key, known in answered.items():
+            self._keep(key, known)
+        return {key: known for key, known in (found | answered).items() if known is not None}
+
+    async def _load(self, keys: list[SchemaKey], subject: str | None) -> dict[SchemaKey, KnownSchema | None]:
+        if self.is_foreign:
+            return {key: await self._foreign().find(key, subject=subject) for key in keys}
+        return await self.load_own(keys)
+
+    async def load_own(self, keys: list[SchemaKey]) -> dict[SchemaKey, KnownSchema | None]:
+        """Ask our coordinator, whatever is kept."""
+        answers: list[KnownSchema | None] = []
+        while len(answers) < len(keys):
+            rest = keys[len(answers) :]
+            answers += await self.ask(calls.GetSchemas([key if isinstance(key, int) else str(key) for key in rest]))
+        return dict(zip(keys, answers, strict=True))
+
+    async def find_version(self, subject: str, version: int) -> tuple[KnownSchema, int]:
+        """The schema of a subject's version, which may be `LATEST`, and the version's number."""
+        if not self.is_foreign:
+            own = (await self.ask(calls.GetSubjectVersion(subject, version))).version
+            found: tuple[int, int] | None = own.schema_id, own.version
+        else:
+            found = await self._foreign().find_version(subject, version)
+        if found is None or (known := await self.find(found[0])) is None:
+            raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject {subject!r} not found, or not its version")
+        return known, found[1]
+
+    def _foreign(self) -> ForeignRegistry:
+        if self.foreign is None:
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "the node is starting")
+        return self.foreign
+
+    def _keep(self, key: SchemaKey, known: KnownSchema | None) -> None:
+        if (former := self._kept.pop(key, None)) is not None:
+            self._kept_bytes -= former.size_bytes
+        if known is not None:
+            size_bytes = size_of(known.schema) + known.definition.size_bytes + ENTRY_BYTES * (10 + len(known.subjects))
+            self._kept[key] = _Kept(known, size_bytes, self._now_s() + FRESH_S)
+            self._kept_bytes += size_bytes
+        while self._kept_bytes > KEPT_BYTES_MAX:
+            self._kept_bytes -= self._kept.pop(next(iter(self._kept))).size_bytes
+
+    def forget(self) -> None:
+        self._kept.clear()
+        self._kept_bytes = 0
+
+    # ---- copies
+
+    async def export(self) -> RegistryCopy:
+        """All that the registry holds, as it was at one moment."""
+        copy, exported = RegistryCopy(), await self.ask(calls.ExportRegistry())
+        copy.add(exported.part.entries())
+        while exported.next_page is not None:
+            exported = await self.ask(calls.ExportRegistry(exported.next_page))
+            copy.add(exported.part.entries())
+        return copy

@@ -1,0 +1,278 @@
+"""The registry's coordinator: has schemas parsed and compared by its worker process, and writes what the rules decide.
+
+Invariants: a change is decided only when all earlier ones are committed, and none is decided meanwhile, so two
+registrations are checked one after the other (C2). An id is answered only when its schema is committed (C1).
+"""
+
+import asyncio
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, Final, Protocol
+from uuid import UUID
+
+from msgspec import structs
+
+from broker.calls.messages import BrokerCall
+from broker.schemas import calls
+from broker.schemas.answers import ANSWERS
+from broker.schemas.calls import ExportedPart, Registered
+from broker.schemas.jobs import Analyse, Compare
+from broker.schemas.worker_process import WorkerProcess
+from schemas import decisions
+from schemas.copies import ENTRIES_MAX, PART_BYTES, RegistryCopy, import_copy, in_order_of_use, part_with
+from schemas.errors import Code, RegistryError, invalid_schema
+from schemas.model import (
+    LATEST,
+    Change,
+    Entry,
+    Level,
+    Mode,
+    Removal,
+    SchemaReference,
+    SchemaSource,
+    StoredSchema,
+    StoredVersion,
+    SubjectSettings,
+    fingerprint_of,
+)
+from schemas.registry import Registry, definition_of, size_of
+from schemas.subjects import subject_named
+from wire.errors import ErrorCode, RefusedError
+
+COMPARED_AT_ONCE: Final = 100
+COMPARED_BYTES: Final = 1024 * 1024
+PROBLEMS_MAX: Final = 20
+EXPORTS_KEPT: Final = 4
+
+Find = Callable[[SchemaReference], StoredSchema]
+
+
+class RegistryLog(Protocol):
+    """Both methods raise RefusedError or OutcomeUnknownError."""
+
+    @property
+    def registry(self) -> Registry:
+        """What is committed."""
+
+    async def settle(self) -> None:
+        """Return when `registry` has all that was ever written."""
+
+    async def write(self, changes: Sequence[Change]) -> None:
+        """Return when the changes are committed, and in `registry`."""
+
+
+class RegistryCoordinator:
+    """Of one leader epoch of the log."""
+
+    def __init__(self, log: RegistryLog, worker: WorkerProcess, *, now_ms: Callable[[], int]) -> None:
+        self._log = log
+        self._registry = log.registry
+        self._worker = worker
+        self._now_ms = now_ms
+        self._turn = asyncio.Lock()
+        self._exports: dict[str, list[Entry]] = {}
+
+    async def answer(self, call: BrokerCall[Any]) -> Any:
+        """Raises RegistryError, RefusedError or OutcomeUnknownError."""
+        if (answer := ANSWERS.get(type(call))) is not None:
+            return answer(self._registry, call)
+        return await METHODS[type(call)](self, call)
+
+    @asynccontextmanager
+    async def _changing(self) -> AsyncIterator[None]:
+        async with self._turn:
+            await self._log.settle()  # an earlier write may have outlived its request
+            yield
+
+    # ---- schemas
+
+    async def _analyse(self, source: SchemaSource, find: Find) -> tuple[SchemaSource, bytes]:
+        """Return the schema as it is stored, and its fingerprint."""
+        decisions.check_source(source)
+        referenced = [find(reference).fingerprint for reference in source.references]
+        analysis = await self._worker.run(Analyse(definition_of(source, lambda reference: find(reference).source)))
+        if not source.descriptor:
+            source = structs.replace(source, text=analysis.text, descriptor=analysis.descriptor)
+            decisions.check_source(source)
+        return source, fingerprint_of(source, analysis.digest, referenced)
+
+    def _analyse_given(self, source: SchemaSource) -> Awaitable[tuple[SchemaSource, bytes]]:
+        return self._analyse(decisions.with_fixed_references(self._registry, source), self._registry.referenced)
+
+    def _registered(self, version: StoredVersion, *, is_new: bool = False) -> Registered:
+        return Registered(version, self._registry.schema_of(version), is_new)
+
+    async def _problems(self, source: SchemaSource, others: Sequence[StoredVersion], level: Level) -> list[str]:
+        """Refuse an invalid schema; return why it is not compatible with these versions."""
+        registry, problems, start = self._registry, list[str](), 0
+        definition = registry.definition_of(source)
+        while True:
+            some, size_bytes = [], 0
+            for version in others[start : start + COMPARED_AT_ONCE]:
+                if size_bytes < COMPARED_BYTES:
+                    some.append(registry.definition_of(registry.schema_of(version).source))
+                    size_bytes += some[-1].size_bytes
+            for found in await self._worker.run(Compare(definition, some, level)):
+                problems += [f"version {others[start].version}, {problem}" for problem in found]
+                start += 1
+            if start == len(others) or len(problems) >= PROBLEMS_MAX:
+                return problems[:PROBLEMS_MAX]
+
+    async def look_up(self, call: calls.LookUpSchema) -> Registered:
+        self._registry.check_subject(call.subject, deleted=call.deleted)
+        _, fingerprint = await self._analyse_given(call.source)
+        if (version := self._registry.version_with(call.subject, fingerprint, deleted=call.deleted)) is None:
+            raise RegistryError(Code.SCHEMA_NOT_FOUND, f"Schema not found: no version of {call.subject!r} is this one")
+        return self._registered(version)
+
+    async def check(self, call: calls.CheckSchema) -> list[str]:
+        registry, subject = self._registry, call.subject
+        source, fingerprint = await self._analyse_given(call.source)
+        if call.version is None:
+            if registry.version_with(subject, fingerprint) is not None:
+                return []
+            others = decisions.versions_to_check(registry, subject)
+        elif call.version == LATEST and not registry.has_subject(subject):
+            others = []
+        else:
+            others = [registry.version(subject, call.version)]
+        level = registry.level(subject)
+        return await self._problems(source, [] if level is Level.NONE else others, level)
+
+    async def register(self, call: calls.RegisterSchema) -> Registered:
+        registry, subject = self._registry, call.subject
+        if registry.has_subject(subject):  # producers repeat their schema at each start, and need not wait for a turn
+            _, fingerprint = await self._analyse_given(call.source)
+            if (known := self._repeated(call, fingerprint)) is not None:
+                return known
+        async with self._changing():
+            source, fingerprint = await self._analyse_given(call.source)
+            if (known := self._repeated(call, fingerprint)) is not None:
+                return known
+            if call.schema_id is not None:
+                return await self._register_with_id(call, call.schema_id, source, fingerprint)
+            entries = decisions.register(registry, subject, source, fingerprint, self._now_ms())
+            if call.version not in (None, number := decisions.next_version(registry, subject)):
+                raise invalid_schema(f"the next version of the subject is {number}, not {call.version}")
+            level = registry.level(subject)
+            if problems := await self._problems(source, decisions.versions_to_check(registry, subject), level):
+                raise RegistryError(
+                    Code.INCOMPATIBLE,
+                    f"Schema being registered is incompatible with an earlier schema for subject {subject!r}, whose "
+                    f"level is {level}: {'; '.join(problems)}",
+                )
+            await self._log.write(entries)
+            return self._registered(registry.version(subject, number), is_new=True)
+
+    def _repeated(self, call: calls.RegisterSchema, fingerprint: bytes) -> Registered | None:
+        for version in self._registry.versions_of(call.subject, fingerprint):
+            is_meant = call.version in (None, version.version) and call.schema_id in (None, version.schema_id)
+            if is_meant and not version.is_deleted and call.guid is None:
+                return self._registered(version)
+        return None
+
+    async def _register_with_id(
+        self, call: calls.RegisterSchema, schema_id: int, source: SchemaSource, fingerprint: bytes
+    ) -> Registered:
+        registry, subject = self._registry, call.subject
+        if registry.mode(subject) is not Mode.IMPORT:
+            raise RegistryError(Code.NOT_PERMITTED, f"subject {subject!r} is not in the mode IMPORT: leave out the id")
+        same = (one.version for one in registry.versions_of(subject, fingerprint) if one.schema_id == schema_id)
+        number = call.version or next(same, None) or decisions.next_version(registry, subject)
+        guid = None if call.guid is None else UUID(call.guid)
+        schema = StoredSchema(schema_id=schema_id, guid=guid, fingerprint=fingerprint, source=source)
+        version = StoredVersion(subject=subject, version=number, schema_id=schema_id, created_ms=self._now_ms())
+        entries = import_copy(registry, RegistryCopy(schemas=[schema], versions=[version]))
+        if (own := registry.version_at(subject, number)) is not None and own.is_deleted:
+            entries.append(structs.replace(own, is_deleted=False))
+        await self._log.write(entries)
+        return self._registered(registry.version(subject, number), is_new=bool(entries))
+
+    async def delete(self, call: calls.DeleteVersions) -> list[int]:
+        async with self._changing():
+            changes = decisions.delete(self._registry, call.subject, call.version, permanent=call.permanent)
+            await self._log.write(changes)
+        entries = (change.entry if isinstance(change, Removal) else change for change in changes)
+        return sorted(entry.version for entry in entries if isinstance(entry, StoredVersion))
+
+    # ---- settings
+
+    async def set_level(self, call: calls.SetSubjectLevel) -> SubjectSettings:
+        async with self._changing():
+            former = decisions.own_settings(self._registry, call.subject)
+            await self._log.write(decisions.set_level(self._registry, call.subject, call.level))
+        return former
+
+    async def set_mode(self, call: calls.SetSubjectMode) -> SubjectSettings:
+        async with self._changing():
+            former = decisions.own_settings(self._registry, call.subject)
+            await self._log.write(decisions.set_mode(self._registry, call.subject, call.mode, force=call.force))
+        return former
+
+    # ---- copies
+
+    async def export(self, call: calls.ExportRegistry) -> ExportedPart:
+        name, _, position = (call.page or f"{secrets.token_hex(8)}-0").partition("-")
+        if call.page is None:
+            self._exports[name] = self._registry.entries()
+            if len(self._exports) > EXPORTS_KEPT:
+                del self._exports[next(iter(self._exports))]
+        if name not in self._exports or not position.isdecimal() or len(position) > 10:
+            raise RefusedError(ErrorCode.RESOURCE_NOT_FOUND, "the export has ended: begin again without a page")
+        entries, end, size_bytes = self._exports[name], (start := int(position)), 0
+        while end < min(len(entries), start + ENTRIES_MAX) and size_bytes < PART_BYTES:
+            size_bytes += size_of(entries[end])
+            end += 1
+        if end >= len(entries):
+            del self._exports[name]
+        return ExportedPart(part_with(entries[start:end]), f"{name}-{end}" if end < len(entries) else None)
+
+    async def import_part(self, call: calls.ImportRegistry) -> int:
+        part = call.part
+        for subject in [one.subject for one in part.versions] + [one.subject for one in part.settings if one.subject]:
+            if subject_named(subject) != subject:
+                raise RegistryError(Code.INVALID_SUBJECT, f"the subject {subject!r} names a context: leave that out")
+        ids = {(version.subject, version.version): version.schema_id for version in part.versions}
+        analysed: dict[int, StoredSchema] = {}
+
+        def find(reference: SchemaReference) -> StoredSchema:
+            own = analysed.get(ids.get((reference.subject, reference.version), 0))
+            return own or self._registry.referenced(reference)
+
+        async with self._changing():
+            for schema in in_order_of_use(part):
+                try:
+                    source, fingerprint = await self._analyse(schema.source, find)
+                except RegistryError as error:
+                    raise RegistryError(error.code, f"schema {schema.schema_id}: {error.message}") from None
+                analysed[schema.schema_id] = structs.replace(schema, source=source, fingerprint=fingerprint)
+            entries = import_copy(self._registry, structs.replace(part, schemas=list(analysed.values())))
+            if not call.validate_only:
+                await self._log.write(entries)
+        return sum(isinstance(entry, StoredVersion) for entry in entries)
+
+
+METHODS: Final[dict[type, Callable[[RegistryCoordinator, Any], Awaitable[Any]]]] = {
+    calls.LookUpSchema: RegistryCoordinator.look_up,
+    calls.CheckSchema: RegistryCoordinator.check,
+    calls.RegisterSchema: RegistryCoordinator.register,
+    calls.DeleteVersions: RegistryCoordinator.delete,
+    calls.SetSubjectLevel: RegistryCoordinator.set_level,
+    calls.SetSubjectMode: RegistryCoordinator.set_mode,
+    calls.ExportRegistry: RegistryCoordinator.export,
+    calls.ImportRegistry: RegistryCoordinator.import_part,
+}
+
+
+class NoLog:
+    """The registry of a cluster that has not created its log: it is empty, and is only asked what adds nothing."""
+
+    def __init__(self) -> None:
+        self.registry = Registry()
+
+    async def settle(self) -> None:
+        pass
+
+    async def write(self, changes: Sequence[Change]) -> None:
+        assert not changes, "an empty registry has nothing to delete"

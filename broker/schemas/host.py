@@ -1,0 +1,145 @@
+"""Brings calls to the registry's coordinator, which is the leader of its log, and is that coordinator in its turn.
+
+The first change creates the log. Until then every node answers for an empty registry.
+"""
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+from uuid import UUID  # noqa: TC003 - the type of attributes
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import Answer, BrokerCall
+from broker.configuration.node_config import NodeConfig
+from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
+from broker.coordination.shard import not_coordinator
+from broker.errors import OutcomeUnknownError
+from broker.replication.replica import Replica
+from broker.schemas import calls
+from broker.schemas.answers import ANSWERS
+from broker.schemas.client import SchemaClient
+from broker.schemas.coordinator import METHODS, NoLog, RegistryCoordinator
+from broker.schemas.shard import RegistryShard
+from broker.schemas.worker_process import WorkerProcess
+from metadata.delta import Delta
+from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
+from metadata.topic_names import SCHEMAS_TOPIC, schema_log_in
+from metadata.versions import check_version
+from schemas.errors import Code, RegistryError
+from schemas.registry import Registry
+from wire.errors import ErrorCode, RefusedError
+
+SEGMENT_BYTES: Final = 64 * 1024 * 1024
+GRACE_S: Final = 5.0
+FORGET_S: Final = 1.0
+
+
+class RegistryHost(CoordinatorHost[RegistryShard]):
+    """Used on the node's loop."""
+
+    def __init__(self, context: HostContext, broker_calls: BrokerCalls, config: NodeConfig) -> None:
+        configs = {"segment.bytes": SEGMENT_BYTES, "unclean.leader.election.enable": "false"}
+        topic = internal_topic(
+            SCHEMAS_TOPIC, partitions=1, replicas=config.groups.topic_replication_factor, configs=configs
+        )
+        super().__init__(context, topic, RegistryShard.events)
+        self.worker = WorkerProcess("registry")
+        self._calls = broker_calls
+        self.client = SchemaClient(self.send, is_foreign=bool(config.schema_registry_url))
+        self._empty = RegistryCoordinator(NoLog(), self.worker, now_ms=context.shards.clock.wall_ms)
+        self._log_id: UUID | None = None
+        self._quorum_id: UUID | None = None
+        self._searched: object = None
+        """The topics among which the log was not found."""
+        for call_type in (*ANSWERS, *METHODS):
+            broker_calls.incoming.serve(call_type, self._answer)
+        broker_calls.incoming.serve(calls.ForgetSchemas, self._forget)
+
+    def _topic_in(self, image: Image) -> Topic | None:
+        if self._log_id not in image.topics and image.topic_ids is not self._searched:
+            found, self._searched = schema_log_in(image), image.topic_ids
+            self._log_id = None if found is None else found.topic_id
+        return None if self._log_id is None else image.topics.get(self._log_id)
+
+    def _new_shard(self, replica: Replica) -> RegistryShard:
+        return RegistryShard(replica, self._context.shards, self.worker)
+
+    def _on_loaded(self, shard: RegistryShard, seconds: float) -> None:
+        if count := shard.registry.versions_count:
+            self._log.info("schemas loaded", log=shard.replica.name, versions=count, seconds=seconds)
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        super().on_image_change(image, delta)
+        if image.quorum_id != self._quorum_id:  # a recovery may have lost a part of the log
+            self._quorum_id = image.quorum_id
+            self.client.forget()
+
+    @property
+    def registry(self) -> Registry | None:
+        """The registry, if this broker is its coordinator."""
+        shard = self._shards.get(0)
+        return shard.registry if shard is not None and shard.leads and shard.is_loaded else None
+
+    async def close(self) -> None:
+        await super().close()
+        await self.client.close()
+        await self.worker.close()
+
+    async def send(self, call: BrokerCall[Answer]) -> Answer:
+        """Send a call once. Raises RegistryError, RefusedError or OutcomeUnknownError."""
+        if not self.has_topic:
+            image = self._image()
+            own = image.brokers.get(self._context.broker_id)
+            if own is None or own.epoch != self._context.broker_epoch():  # its image may be from before the log
+                raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {self._context.broker_id} is starting")
+            if not isinstance(call, calls.ADDING_CALLS):
+                answer: Answer = await self._empty.answer(call)
+                return answer
+            try:
+                check_version(image, OPERATIONS_METADATA_VERSION, "the schema registry")
+            except RefusedError as refused:
+                raise RegistryError(Code.NOT_PERMITTED, refused.message) from None
+            await self.make_topic()
+        with calls.refusals_as_received():
+            return await self._calls.call(self.coordinator_of("").broker_id, call, timeout_s=calls.ANSWER_S + GRACE_S)
+
+    # ---- as the coordinator
+
+    async def _answer(self, call: BrokerCall[Any]) -> Any:
+        shard = self.shard_at(0)
+        with calls.refusals_as_sent():
+            try:
+                async with asyncio.timeout(calls.ANSWER_S):
+                    answer = await shard.coordinator.answer(call)
+            except TimeoutError:
+                reason = f"the registry has not finished within {calls.ANSWER_S:g} s"
+                raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, reason) from None
+            except RegistryError:
+                _check_not_replaced(shard)
+                raise
+            except (RefusedError, OutcomeUnknownError, AssertionError):
+                raise
+            except Exception:  # noqa: BLE001 - a client's input costs its request, and not the node
+                self._log.exception("unhandled error in schema registry", call=type(call).__name__)
+                raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "see the coordinator's log") from None
+        if isinstance(call, calls.GetSchemas) and None in answer:
+            _check_not_replaced(shard)
+        elif isinstance(call, calls.DeleteVersions) and call.permanent:
+            brokers = [broker.broker_id for broker in self._image().brokers.values() if not broker.fenced]
+            await asyncio.gather(*map(self._make_forget, brokers))
+        return answer
+
+    async def _make_forget(self, broker_id: int) -> None:
+        """A node that misses this checks its cached schemas within a minute."""
+        with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
+            async with asyncio.timeout(FORGET_S):
+                await self._calls.call(broker_id, calls.ForgetSchemas())
+
+    async def _forget(self, _: calls.ForgetSchemas) -> None:
+        self.client.forget()
+
+
+def _check_not_replaced(shard: RegistryShard) -> None:
+    """A former coordinator must not deny what its successor may have registered."""
+    if not shard.leads or shard.replica.may_be_replaced:
+        raise not_coordinator()

@@ -1,0 +1,87 @@
+"""The log of the registry at the broker that leads it: the only partition of its topic, in one leader epoch."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
+from broker.coordination.shard import LogEvents, Shard, ShardContext, not_coordinator
+from broker.errors import OutcomeUnknownError
+from broker.now_or_later import result_of
+from broker.replication.replica import Replica
+from broker.schemas.coordinator import RegistryCoordinator
+from broker.schemas.worker_process import WorkerProcess
+from broker.steps import collect
+from schemas.model import NUMBER_MAX, Change
+from schemas.records import decode_entry, encode_change
+from schemas.registry import Registry
+from wire.codec import DecodeError
+from wire.errors import ErrorCode
+
+WRITE_TIMEOUT_MS: Final = 5_000
+
+
+class RegistryCore:
+    def __init__(self) -> None:
+        self.registry = Registry()
+        self.effects = Effects[str]()
+
+    def expire(self, now: Now) -> None:
+        """The registry has no deadlines."""
+
+    def write(self, call: Call, changes: Sequence[Change], records: list[LogRecord]) -> None:
+        """Answer with an error code. Changes take effect when they are committed, also after the answer (C1)."""
+        answer = self.effects.once(call)
+
+        def committed(_: Now) -> None:
+            for change in changes:
+                self.registry.apply(change)
+            answer(ErrorCode.NONE)
+
+        self.effects.writes.append(Write(records, committed, lambda code, _: answer(code)))
+
+
+class RegistryShard(Shard[RegistryCore]):
+    events = LogEvents(
+        not_served="schemas not served",
+        failed_loading="loading schemas failed",
+        lost="schemas lost: their topic is damaged",
+        invalid_batch="batch of schema records invalid",
+        invalid_record="schema record invalid",
+        failed_write="schema write failed",
+    )
+
+    def __init__(self, replica: Replica, context: ShardContext, worker: WorkerProcess) -> None:
+        super().__init__(replica, RegistryCore(), context, write_timeout_ms=WRITE_TIMEOUT_MS)
+        self.coordinator = RegistryCoordinator(self, worker, now_ms=context.clock.wall_ms)
+
+    @property
+    def registry(self) -> Registry:
+        return self.core.registry
+
+    def _load_record(self, key: bytes, value: bytes, now: Now) -> None:  # noqa: ARG002 - entries have their own times
+        try:
+            self.registry.apply(decode_entry(key, value))
+        except ValueError as error:
+            raise DecodeError(str(error)) from None
+
+    def _on_loaded(self) -> None:
+        """Each registration takes an offset, so this skips all ids that damaged records may have given out (C1)."""
+        if self.has_lost_records:
+            self.registry.next_id = min(self.registry.next_id + self.replica.log.log_end_offset, NUMBER_MAX + 1)
+
+    async def settle(self) -> None:
+        await self.wait_until_written()
+        if not self.leads:
+            raise not_coordinator()
+        self._advance()
+
+    async def write(self, changes: Sequence[Change]) -> None:
+        if not changes:
+            return
+        records = await collect(LogRecord(*encode_change(change)) for change in changes)
+        if not self.leads:
+            raise not_coordinator()
+        code = await result_of(self.ask("", lambda core, call, _: core.write(call, changes, records)))
+        if code is not ErrorCode.NONE:
+            reason = "the change is not committed, but may still be: the registry's log lacks replicas, or is moving"
+            raise OutcomeUnknownError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)

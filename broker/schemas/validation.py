@@ -1,0 +1,182 @@
+"""Refuses records that do not name a schema of their topic's subject, or whose payload does not fit that schema.
+
+Null keys and values pass. Invariant (C3): a record that could not be checked never passes; its producer gets an error
+after which it tries again.
+"""
+
+import asyncio
+from collections.abc import Awaitable
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from broker.batch_checks import LOOP_WEIGHT_MAX, check_if_long, weight_of_batch
+from broker.errors import OutcomeUnknownError
+from broker.schemas.client import SchemaClient
+from broker.steps import collect
+from logstore.append_rules import RECORDS_NAMED_MAX, CheckedBatches, check_append
+from logstore.log_config import LogConfig
+from metadata.image import Topic
+from metadata.topic_configs import KEY_VALIDATION, PAYLOAD_VALIDATION, VALUE_VALIDATION
+from schemas.errors import RegistryError
+from schemas.framing import PREFIX_BYTES, SchemaKey, frame_of, name_of
+from schemas.subjects import subject_of
+from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
+from wire.record_batch import Buffer, Record, RecordBatch
+from wire.records import TooManyHeadersError
+
+WAIT_S: Final = 5.0
+"""For the registry; clients give up on a request after 30 s."""
+SCHEMAS_MAX: Final = 100
+"""Different ones in a batch that the node has to ask for."""
+QUICK_WEIGHT_MAX: Final = 2 * LOOP_WEIGHT_MAX
+"""Enough for a batch of a MiB with records of a KiB."""
+QUICK_HEADERS_MAX: Final = 20_000
+_headers_of: Final = attrgetter("headers")
+
+
+class Validation(NamedTuple):
+    """What a topic demands of its records."""
+
+    topic: str
+    parts: tuple[bool, ...]
+    """For each part of a record that is checked, whether it is the key."""
+    checks_payloads: bool
+
+
+def validation_of(topic: Topic) -> Validation | None:
+    configs = topic.configs
+    if KEY_VALIDATION not in configs and VALUE_VALIDATION not in configs:
+        return None
+    parts = tuple(name == KEY_VALIDATION for name in (KEY_VALIDATION, VALUE_VALIDATION) if configs.get(name) == "true")
+    return Validation(topic.name, parts, configs.get(PAYLOAD_VALIDATION) == "true") if parts else None
+
+
+def passes_at_once(client: SchemaClient, validation: Validation, batches: list[RecordBatch]) -> bool:
+    """Whether the records name only schemas that this node knows of the topic. If not, call `check_and_validate`.
+
+    For batches up to `QUICK_WEIGHT_MAX`; it gives up on records with very many headers.
+    """
+    if validation.checks_payloads:
+        return False
+    left = QUICK_HEADERS_MAX
+    try:
+        for records in (run for batch in batches for run in batch.record_runs(batch.base_offset)):
+            left -= sum(map(len, map(_headers_of, records)))
+            if left < 0 or not _passes(client, validation, records):
+                return False
+    except (RefusedError, TooManyHeadersError):
+        return False
+    return True
+
+
+def _passes(client: SchemaClient, validation: Validation, records: list[Record]) -> bool:
+    return all(_are_known(client, validation, _schemas_in(records, is_key=one), is_key=one) for one in validation.parts)
+
+
+def _are_known(client: SchemaClient, validation: Validation, keys: set[SchemaKey | None], *, is_key: bool) -> bool:
+    subject = subject_of(validation.topic, is_key=is_key)
+    return all(
+        key is not None and (known := client.kept(key)) is not None and subject in known.subjects for key in keys
+    )
+
+
+def _records_in(batches: list[RecordBatch]) -> list[Record]:
+    return batches[0].records() if len(batches) == 1 else [record for batch in batches for record in batch.records()]
+
+
+def _schemas_in(records: list[Record], *, is_key: bool) -> set[SchemaKey | None]:
+    """The schemas that the keys or the values name; None stands for those that name none."""
+    _, _, keys, values, headers = zip(*records, strict=True) if records else ((),) * 5
+    contents = keys if is_key else values
+    if any(headers):
+        frames = [
+            frame_of(one[:PREFIX_BYTES], own, is_key=is_key)
+            for one, own in zip(contents, headers, strict=True)
+            if one is not None
+        ]
+    else:
+        frames = [
+            frame_of(prefix, (), is_key=is_key)
+            for prefix in {one[:PREFIX_BYTES] for one in contents if one is not None}
+        ]
+    return {None if frame is None else frame.schema for frame in frames}
+
+
+async def _validate(client: SchemaClient, validation: Validation, checked: CheckedBatches) -> CheckedBatches:
+    """Add the fault that the records have. It does not apply to a batch that is in the log already (S15)."""
+    is_quick = sum(weight_of_batch(batch.buffer) for batch in checked.batches) <= QUICK_WEIGHT_MAX
+    if checked.fault is not None or (is_quick and passes_at_once(client, validation, checked.batches)):
+        return checked
+    try:
+        records = await asyncio.to_thread(_records_in, checked.batches)
+    except RefusedError as unreadable:
+        return CheckedBatches(checked.batches, unreadable)
+    problems: dict[int, str] = {}
+    try:
+        for is_key in validation.parts:
+            if not validation.checks_payloads:
+                keys = await asyncio.to_thread(_schemas_in, records, is_key=is_key)
+                if _are_known(client, validation, keys, is_key=is_key):
+                    continue
+            problems = await _problems(client, validation, records, is_key=is_key) | problems
+    except (RefusedError, OutcomeUnknownError, RegistryError, TimeoutError) as error:
+        reason = f"the records cannot be validated now: {str(error) or 'the schema registry does not answer'}"
+        return CheckedBatches(checked.batches, RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason))
+    if not problems:
+        return checked
+    client.counts["invalid_records"] += len(problems)
+    invalid = [InvalidRecord(index, problems[index]) for index in sorted(problems)[:RECORDS_NAMED_MAX]]
+    message = (
+        f"{len(problems)} of {len(records)} records do not have the topic's schema; the first: {invalid[0].message}"
+    )
+    return CheckedBatches(checked.batches, InvalidRecordsError(ErrorCode.INVALID_RECORD, message, invalid))
+
+
+async def _problems(
+    client: SchemaClient, validation: Validation, records: list[Record], *, is_key: bool
+) -> dict[int, str]:
+    """Why each invalid key or value is refused, by the index of its record."""
+    part, subject = "key" if is_key else "value", subject_of(validation.topic, is_key=is_key)
+    problems: dict[int, str] = {}
+    payloads: dict[SchemaKey, dict[int, bytes]] = {}
+    unframed = f"the {part} does not begin with a byte 0 and a schema id: use a serializer for the schema registry"
+
+    def sort(index: int, record: Record) -> None:
+        if (content := record.key if is_key else record.value) is None:
+            return
+        if (frame := frame_of(content, record.headers, is_key=is_key)) is None:
+            problems[index] = unframed
+        elif frame.schema in payloads or len(payloads) < SCHEMAS_MAX:
+            payloads.setdefault(frame.schema, {})[index] = frame.payload
+        else:
+            problems[index] = f"the {part}s of the batch name more than {SCHEMAS_MAX} schemas: send smaller batches"
+
+    await collect(map(sort, range(len(records)), records))
+    async with asyncio.timeout(WAIT_S):
+        schemas = await client.find_all(payloads, subject=subject)
+    for key, some in payloads.items():
+        if (known := schemas.get(key)) is None or subject not in known.subjects:
+            problems |= dict.fromkeys(some, f"the {part} names {name_of(key)}, which subject {subject!r} does not have")
+        elif validation.checks_payloads:
+            results = await client.validator.convert("validate", known.definition, list(some.values()))
+            for index, result in zip(some, results, strict=True):
+                if isinstance(result, str):
+                    problems[index] = f"the {part} does not fit {name_of(key)}: {result}"
+    return problems
+
+
+async def check_and_validate(
+    client: SchemaClient, validation: Validation, buffer: Buffer, config: LogConfig, *, now_ms: int
+) -> CheckedBatches:
+    """Raises as `check_append`."""
+    checked = await check_if_long(buffer, config, now_ms=now_ms)
+    return await _validate(client, validation, checked or check_append(buffer, config, now_ms=now_ms))
+
+
+def check_at_leader(
+    client: SchemaClient, topic: Topic, buffer: Buffer, config: LogConfig, *, now_ms: int
+) -> Awaitable[CheckedBatches | None]:
+    """As `check_if_long`, with the validation that the topic demands."""
+    if (validation := validation_of(topic)) is None:
+        return check_if_long(buffer, config, now_ms=now_ms)
+    return check_and_validate(client, validation, buffer, config, now_ms=now_ms)

@@ -1,0 +1,177 @@
+"""The worker process: parses schemas and converts payloads, one job at a time, from its input to its output.
+
+A small schema can take hours to check or to apply, and no thread can be stopped. So the kernel ends this process when a
+job takes too much CPU time, and limits its memory. It also ends with its input, so it does not outlive its node.
+"""
+
+import hashlib
+import os
+import resource
+import signal
+import sys
+import time
+import warnings
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from typing import Final
+
+import msgspec
+from msgspec import Raw
+
+from broker.schemas.jobs import (
+    CPU_S_MAX,
+    LENGTH_BYTES,
+    MEMORY_BYTES_MAX,
+    Analyse,
+    Analysis,
+    AnyJob,
+    Compare,
+    Convert,
+    Misfit,
+    Outcome,
+)
+from schemas.errors import Code, MisfitError, RegistryError, invalid_schema, shorten
+from schemas.formats.parsed import ParsedSchema
+from schemas.model import Definition
+
+TURN_CPU_S: Final = 0.1
+"""After so long a job begins no further item, so that other requests get their turn."""
+RESULT_BYTES: Final = 2 * 1024 * 1024
+DECODED_BYTES_MAX: Final = 16 * 1024 * 1024
+KEPT_BYTES_MAX: Final = 8 * 1024 * 1024
+"""Of the texts of parsed schemas; each counts at least `KEPT_BYTES_MIN`."""
+KEPT_BYTES_MIN: Final = 8 * 1024
+PROBLEMS_MAX: Final = 20
+RECURSION_MAX: Final = 3_000
+NEEDS_EXTRA: Final = (
+    "Protobuf needs more packages: run `pip install 'kraft-log[protobuf]'` where each node is installed"
+)
+
+
+class ParsedSchemas:
+    def __init__(self) -> None:
+        self._kept: dict[Definition, ParsedSchema] = {}
+        self._kept_bytes = 0
+
+    def __getitem__(self, definition: Definition) -> ParsedSchema:
+        if (parsed := self._kept.pop(definition, None)) is None:
+            parsed = _parse(definition)
+            self._kept_bytes += max(definition.size_bytes, KEPT_BYTES_MIN)
+            while self._kept and self._kept_bytes > KEPT_BYTES_MAX:
+                del self._kept[oldest := next(iter(self._kept))]
+                self._kept_bytes -= max(oldest.size_bytes, KEPT_BYTES_MIN)
+        self._kept[definition] = parsed
+        return parsed
+
+
+def _parse(definition: Definition) -> ParsedSchema:
+    """Each library is imported with the first schema that needs it."""
+    if definition.schema_type == "AVRO":
+        from schemas.formats.avro_schema import AvroSchema  # noqa: PLC0415 - see above
+
+        return AvroSchema(definition)
+    if definition.schema_type == "JSON":
+        from schemas.formats.json_schema import JsonSchema  # noqa: PLC0415 - see above
+
+        return JsonSchema(definition)
+    try:
+        from broker.schemas.protoc import compile_text  # noqa: PLC0415 - see above
+        from schemas.formats.protobuf_schema import ProtobufSchema  # noqa: PLC0415 - see above
+    except ImportError:
+        raise RegistryError(Code.NOT_PERMITTED, NEEDS_EXTRA) from None
+    return ProtobufSchema(definition, compile_text)
+
+
+@cache
+def _schemas() -> ParsedSchemas:
+    return ParsedSchemas()
+
+
+def work_on(job: AnyJob) -> Outcome:
+    try:
+        match job:
+            case Analyse():
+                parsed = _schemas()[job.definition]
+                result: object = Analysis(hashlib.sha256(parsed.canonical).digest(), parsed.text, parsed.descriptor)
+            case Compare():
+                result = list(_compare(job))
+            case Convert():
+                result = [Misfit(one) if isinstance(one, str) else one for one in _convert(job)]
+        return Outcome(Raw(msgspec.msgpack.encode(result)))
+    except RegistryError as error:
+        code, message = int(error.code), error.message
+    except OSError as error:
+        code, message = -1, f"a schema cannot be compiled on this node: {error}"
+    except Exception as error:  # noqa: BLE001 - the libraries fail in many ways on a client's input
+        code, message = int(Code.INVALID_SCHEMA), invalid_schema(_reason(error)).message
+    return Outcome(Raw(msgspec.msgpack.encode(None)), code, _printable(message))
+
+
+def _compare(job: Compare) -> Iterator[list[str]]:
+    new, until_s = _schemas()[job.definition], time.process_time() + TURN_CPU_S
+    new.check_new()
+    for definition in job.others:
+        if definition.schema_type != job.definition.schema_type:
+            problems = [f"it is of the type {definition.schema_type}, the new one of {job.definition.schema_type}"]
+        else:
+            old = _schemas()[definition]
+            problems = (
+                [f"read by the new one: {one}" for one in new.problems_reading(old)] if job.level.reads_older else []
+            )
+            if job.level.is_read_by_older:
+                problems += [f"reading the new one: {one}" for one in old.problems_reading(new)]
+        yield [_printable(shorten(problem, 600)) for problem in problems[:PROBLEMS_MAX]]
+        if time.process_time() > until_s:
+            return
+
+
+def _convert(job: Convert) -> Iterator[bytes | str]:
+    parsed, until_s, size_bytes = _schemas()[job.definition], time.process_time() + TURN_CPU_S, 0
+    for item in job.items:
+        try:
+            if job.conversion == "validate":
+                parsed.validate(item)
+                converted = b""
+            else:
+                converted = (parsed.encode if job.conversion == "encode" else parsed.decode)(item, is_v2=job.is_v2)
+        except MemoryError:
+            signal.raise_signal(signal.SIGPROF)  # as after too much time, the node then leaves out the items after it
+        except Exception as error:  # noqa: BLE001 - as above
+            yield _printable(_reason(error))
+        else:
+            size_bytes += len(converted)
+            yield converted if len(converted) <= DECODED_BYTES_MAX else f"it has more than {DECODED_BYTES_MAX:,} bytes"
+        if size_bytes > RESULT_BYTES or time.process_time() > until_s:
+            return
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, RecursionError):
+        return "it is nested too deeply"
+    if isinstance(error, MemoryError):
+        return "it takes too much memory"
+    return str(error) if isinstance(error, MisfitError | RegistryError) else shorten(str(error) or repr(error), 400)
+
+
+def _printable(text: str) -> str:
+    """JSON may have halves of surrogate pairs, which a message cannot quote."""
+    return text.encode(errors="replace").decode()
+
+
+def main() -> None:
+    source, sink = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
+    os.dup2(2, 1)  # nothing that a library prints is taken for a result
+    warnings.simplefilter("ignore")
+    sys.setrecursionlimit(RECURSION_MAX)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError, OSError):  # the limit is lower already, or the system has none
+        resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    signal.signal(signal.SIGPROF, signal.SIG_DFL)
+    decoder = msgspec.msgpack.Decoder(AnyJob)
+    while length := source.read(LENGTH_BYTES):
+        job = decoder.decode(source.read(int.from_bytes(length)))
+        signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
+        outcome = msgspec.msgpack.encode(work_on(job))
+        sink.write(len(outcome).to_bytes(LENGTH_BYTES) + outcome)
+        sink.flush()

@@ -1,0 +1,167 @@
+"""Runs jobs in a worker process, which starts with the first job and ends when it has had none for a while."""
+
+import asyncio
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any, Final, get_args
+
+from msgspec import msgpack
+
+from broker.event_log import logger
+from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, Outcome, Result
+from schemas.errors import Code, RegistryError
+from schemas.model import Definition
+from wire.errors import ErrorCode, RefusedError
+
+IDLE_S: Final = 300.0
+ANSWER_S: Final = 60.0
+"""The worker limits its own CPU time. This is for one that does not run at all."""
+ITEMS_AT_ONCE: Final = 1_000
+BYTES_AT_ONCE: Final = 1024 * 1024
+TOO_COSTLY: Final = f"it takes more than {CPU_S_MAX:g} s or too much memory, or is nested too deeply"
+_NOT_TRIED: Final = "it was not tried, since an earlier record of its schema took too long"
+_PROGRAM: Final = "import sys; sys.path.insert(0, sys.argv[1]); from broker.schemas.worker import main; main()"
+_PACKAGES_FOLDER: Final = str(Path(__file__).parent.parent.parent)
+
+
+class TooCostlyError(RegistryError):
+    """The job has ended the worker."""
+
+    def __init__(self) -> None:
+        super().__init__(Code.INVALID_SCHEMA, f"the schema cannot be checked: {TOO_COSTLY}")
+
+
+class WorkerProcess:
+    """Takes jobs in the order of their arrival. Used on the node's loop."""
+
+    def __init__(self, name: str) -> None:
+        self.ended_count = 0
+        """How often a job has ended the process."""
+        self._name = name
+        self._process: asyncio.subprocess.Process | None = None
+        self._turn = asyncio.Lock()
+        self._running: asyncio.Task[Any] | None = None
+        self._idle: asyncio.TimerHandle | None = None
+
+    async def run(self, job: Job[Result]) -> Result:
+        """Raises RegistryError, or RefusedError if another attempt may succeed."""
+        await self._turn.acquire()
+        self._running = asyncio.create_task(self._exchange(job), name=f"{self._name} job")
+        self._running.add_done_callback(self._on_done)
+        outcome = await asyncio.shield(self._running)  # a caller that gives up must not leave its result to the next
+        if outcome.code < 0:
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, outcome.message)
+        if outcome.code:
+            raise RegistryError(Code(outcome.code), outcome.message)
+        result: Result = _result_decoder(type(job)).decode(outcome.result)
+        return result
+
+    async def convert(
+        self,
+        conversion: Conversion,
+        definition: Definition,
+        items: Sequence[bytes],
+        *,
+        is_v2: bool = False,
+        bytes_max: int = sys.maxsize,
+    ) -> list[bytes | str]:
+        """Return the bytes of each item, or why it does not fit; beyond `bytes_max` only those of the first two."""
+        results: list[bytes | str] = []
+        size_bytes, count = 0, ITEMS_AT_ONCE
+        while len(results) < len(items) and (size_bytes <= bytes_max or len(results) < 2):
+            some = _first_items(items[len(results) : len(results) + count])
+            try:
+                converted = await self.run(Convert(conversion, definition, some, is_v2))
+            except TooCostlyError:
+                if len(some) == 1:
+                    return [*results, TOO_COSTLY, *[_NOT_TRIED] * (len(items) - len(results) - 1)]
+                count = 1  # to find the item
+                continue
+            except RegistryError as error:
+                return [*results, *[error.message] * (len(items) - len(results))]
+            results += [one if isinstance(one, bytes) else one.reason for one in converted]
+            size_bytes += sum(map(len, results[-len(converted) :]))
+        return results
+
+    async def _exchange(self, job: Job[Any]) -> Outcome:
+        if self._idle is not None:
+            self._idle.cancel()
+        data = msgpack.encode(job)
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                process = await self._start()
+                assert process.stdin is not None
+                assert process.stdout is not None
+                process.stdin.write(len(data).to_bytes(LENGTH_BYTES) + data)
+                length = int.from_bytes(await process.stdout.readexactly(LENGTH_BYTES))
+                return msgpack.decode(await process.stdout.readexactly(length), type=Outcome)
+        except (OSError, EOFError) as error:
+            status = await self._end(kills=not isinstance(error, EOFError))
+            logger().warning("schema worker ended", worker=self._name, status=status, job=type(job).__name__)
+            if status in (-signal.SIGPROF, -signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS):
+                self.ended_count += 1
+                raise TooCostlyError from None
+            reason = f"this node's process for schemas has failed ({error if status is None else status}): try again"
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason) from None
+
+    async def _start(self) -> asyncio.subprocess.Process:
+        if self._process is None or self._process.returncode is not None or self._is_ending(self._process):
+            await self._end(kills=True)
+            self._process = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-P", "-c", _PROGRAM, _PACKAGES_FOLDER),
+                stdin=asyncio.subprocess.PIPE,
+                stdout=asyncio.subprocess.PIPE,
+                limit=BYTES_AT_ONCE,
+                process_group=0,  # Ctrl-C is for the node, which still answers its requests
+            )
+        return self._process
+
+    @staticmethod
+    def _is_ending(process: asyncio.subprocess.Process) -> bool:
+        return process.stdin is None or process.stdin.is_closing()
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        if not task.cancelled():
+            task.exception()  # its caller gets it, unless that has given up
+            if self._process is not None and self._process.stdin is not None:
+                self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
+        self._turn.release()
+
+    async def _end(self, *, kills: bool) -> int | None:
+        """Return the exit status."""
+        if (process := self._process) is None:
+            return None
+        if kills and process.returncode is None:
+            with suppress(ProcessLookupError):
+                process.kill()
+        if process.stdin is not None:
+            process.stdin.close()
+        await process.communicate()
+        self._process = None
+        return process.returncode
+
+    async def close(self) -> None:
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.gather(self._running, return_exceptions=True)
+        if self._idle is not None:
+            self._idle.cancel()
+        await self._end(kills=True)
+
+
+def _first_items(items: Sequence[bytes]) -> list[bytes]:
+    size_bytes = 0
+    for count, item in enumerate(items, 1):
+        if (size_bytes := size_bytes + len(item)) >= BYTES_AT_ONCE:
+            return list(items[:count])
+    return list(items)
+
+
+@cache
+def _result_decoder(job_type: Any) -> msgpack.Decoder[Any]:
+    (result_type,) = get_args(job_type.__orig_bases__[0])
+    return msgpack.Decoder(result_type)

@@ -1,0 +1,51 @@
+"""The schemas of a checkpoint. A backup reads them after the records, so that it has the schema of every record."""
+
+from collections.abc import Collection
+from http import HTTPStatus
+
+from msgspec import Raw, msgpack
+from msgspec.structs import replace
+
+from archive.checkpoints import SCHEMAS, Checkpoint
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.schemas.registry_copies import check_import, export_registry, read_schemas_of
+from cli.terminal.failure import ExitCode, Failure
+from schemas.copies import RegistryCopy, with_subjects
+from schemas.subjects import topic_of
+
+
+def with_schemas(client: HttpClient, checkpoint: Checkpoint, *, is_whole: bool) -> Checkpoint:
+    """Add the whole registry, or the subjects of the checkpoint's topics."""
+    copy = export_registry(client) if is_whole else read_schemas_of(client, {one.name for one in checkpoint.topics})
+    return _with_copy(checkpoint, copy)
+
+
+def with_schemas_of(checkpoint: Checkpoint, topics: Collection[str]) -> Checkpoint:
+    """Keep only the subjects of these topics, and what they refer to."""
+    return _with_copy(checkpoint, with_subjects(_copy_in(checkpoint), lambda subject: topic_of(subject) in topics))
+
+
+def _with_copy(checkpoint: Checkpoint, copy: RegistryCopy) -> Checkpoint:
+    sections = {name: section for name, section in checkpoint.sections.items() if name != SCHEMAS}
+    return replace(checkpoint, sections=sections | ({SCHEMAS: Raw(msgpack.encode(copy))} if copy.entries() else {}))
+
+
+def _copy_in(checkpoint: Checkpoint) -> RegistryCopy:
+    section = checkpoint.sections.get(SCHEMAS)
+    return RegistryCopy() if section is None else msgpack.decode(section, type=RegistryCopy)
+
+
+def schemas_to_restore(client: HttpClient, checkpoint: Checkpoint) -> RegistryCopy:
+    """Raises Failure if the cluster would not take them."""
+    copy = _copy_in(checkpoint)
+    try:
+        check_import(client, copy)
+    except RequestFailure as failure:
+        if failure.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY):
+            raise
+        raise Failure(
+            f"the backup's schemas cannot be restored, and nothing was changed: {failure.message}. "
+            "--without-schemas restores the rest",
+            ExitCode.DENIED if failure.status == HTTPStatus.FORBIDDEN else ExitCode.CONFLICT,
+        ) from None
+    return copy

@@ -1,0 +1,52 @@
+"""Has a node encode the JSON that `kraft produce --schema` reads. The first answer fixes the schema for the rest."""
+
+import base64
+from collections.abc import Iterator
+from typing import Any
+
+from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.records.line_runs import Run, RunCutter
+from cli.terminal.failure import Failure
+from cli.terminal.plain_text import printable
+
+
+class SchemaEncoder:
+    """Of the keys or of the values."""
+
+    def __init__(self, client: HttpClient, topic: str, *, part: str, subject: str, noun: str) -> None:
+        """An empty `subject` is that of the topic."""
+        self._client = client
+        self._path = f"{CLUSTER}/topics/{segment(topic)}/records:encode"
+        self._part = part
+        self._noun = noun
+        self._choice: dict[str, Any] = {"subject": subject or f"{topic}-{part}"}
+        self._encode([])  # a missing subject shows before the first line is typed
+
+    def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
+        """Yield the records up to the first one that does not fit, and raise Failure for that."""
+        for run in runs:
+            lines, failure = list(run), None
+            contents = [getattr(line, self._part) for line in lines]
+            results = iter(self._encode([content for content in contents if content is not None]))
+            for index, line in enumerate(lines):
+                if contents[index] is None:
+                    continue
+                if "error" in (result := next(results)):
+                    reason = f"the {self._part} does not fit schema {self._choice['schema_id']}: {result['error']}"
+                    lines, failure = lines[:index], Failure(printable(f"{self._noun} {line.number}: {reason}"))
+                    break
+                encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
+                lines[index] = line._replace(**encoded)
+            cutter = RunCutter()
+            yield from cutter.add(Run.of(lines))
+            if not cutter.is_empty:
+                yield cutter.take()
+            if failure is not None:
+                raise failure
+
+    def _encode(self, contents: list[bytes]) -> list[dict[str, str]]:
+        documents = [base64.b64encode(content).decode() for content in contents]
+        answer = self._client.send("POST", self._path, {**self._choice, "documents": documents}, repeatable=True)
+        self._choice = {"schema_id": answer["schema_id"]}
+        results: list[dict[str, str]] = answer["results"]
+        return results

@@ -1,0 +1,377 @@
+"""`kraft schema`: the subjects of the cluster's schema registry, and their versions."""
+
+import difflib
+import json
+import re
+from collections.abc import Callable, Iterator
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final, NoReturn
+from urllib.parse import urlsplit
+
+import click
+
+from cli.client.bootstrap import Server
+from cli.client.http_client import HttpClient, RequestFailure, segment
+from cli.client.login import Login, ServerAccess
+from cli.schemas.registry_copies import RegistryReader, check_import, import_copy
+from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import command, current
+from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.plain_text import printable, printable_lines
+from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
+from schemas.errors import Code
+from schemas.model import Level
+
+COMMANDS: Final = {
+    "register": ("cli.schemas.commands:register", "Register a file as the next version of a subject."),
+    "check": ("cli.schemas.commands:check", "Check whether a file could be registered."),
+    "list": ("cli.schemas.commands:list_schemas", "List the subjects, or the versions of one."),
+    "get": ("cli.schemas.commands:get", "Print a schema."),
+    "diff": ("cli.schemas.commands:diff", "Show how two versions differ."),
+    "compatibility": ("cli.schemas.commands:compatibility", "Show or set which changes are allowed."),
+    "delete": ("cli.schemas.commands:delete", "Delete a subject or a version."),
+    "import": ("cli.schemas.commands:import_schemas", "Copy another registry, with its ids."),
+}
+COLUMNS: Final = (
+    Column("SUBJECT", "subject"),
+    Column("VERSION", "version"),
+    Column("ID", "id"),
+    Column("TYPE", "schemaType"),
+    Column("REFERENCES", lambda row: [one["name"] for one in row.get("references", ())] or None, spare=1),
+    Column("GUID", "guid", wide=True),
+)
+PAGE: Final = 1_000
+DEFAULT_LEVEL: Final = "default"
+
+
+@click.group(cls=LazyGroup, lazy=COMMANDS)
+def schema() -> None:
+    """Register, check and list schemas in Avro, JSON Schema and Protobuf.
+
+    A subject holds the versions of a schema. Serializers use TOPIC-value and TOPIC-key, and any node's HTTP address as
+    their schema.registry.url.
+    """
+
+
+def _path(subject: str) -> str:
+    return f"/subjects/{segment(subject)}"
+
+
+def _schema_file(function: Callable[..., None]) -> Callable[..., None]:
+    """The arguments that name a subject and a schema."""
+    for decorate in (
+        click.option(
+            *("-I", "folders"),
+            type=click.Path(path_type=Path, file_okay=False, exists=True),
+            multiple=True,
+            help="Look for the imports of a .proto in this folder too.",
+        ),
+        click.option(
+            *("--reference", "references"),
+            type=parse_reference,
+            metavar="NAME=SUBJECT[:VERSION]",
+            multiple=True,
+            help="A registered schema that this one uses by that name.",
+        ),
+        click.option(
+            *("--type", "schema_type"),
+            type=click.Choice(["avro", "json", "protobuf"], case_sensitive=False),
+            help="[default: by the ending .avsc, .json or .proto]",
+        ),
+        click.argument("file", type=click.Path(path_type=Path, dir_okay=False)),
+        click.argument("subject"),
+    ):
+        function = decorate(function)
+    return function
+
+
+def _body(options: dict[str, Any], resolve: Resolve) -> Body:
+    return body_of(options["file"], options["schema_type"], options["references"], options["folders"], resolve)
+
+
+def _send(client: HttpClient, path: str, subject: str, body: Body) -> Any:
+    try:
+        return client.send("POST", path, body, repeatable=True)
+    except RequestFailure as failure:
+        if failure.error_code == Code.INVALID_SCHEMA:
+            raise Failure(printable(f"{subject}: {failure.message}")) from None
+        raise
+
+
+def _problems(client: HttpClient, subject: str, body: Body) -> list[str]:
+    return list(_send(client, f"/compatibility{_path(subject)}/versions?verbose=true", subject, body)["messages"])
+
+
+def _refuse(client: HttpClient, subject: str, problems: list[str]) -> NoReturn:
+    level = client.get(f"/config/{segment(subject)}?defaultToGlobal=true")["compatibilityLevel"]
+    lines = "".join(f"\n  {printable(problem)}" for problem in problems)
+    raise Failure(f"the schema is not compatible with {printable(subject)}, whose level is {level}:{lines}")
+
+
+@command()
+@_schema_file
+def register(*, subject: str, **options: Any) -> None:
+    """Register FILE as the next version of SUBJECT, unless the subject has it already.
+
+    The files that a .proto imports are registered first, each as a subject of its name.
+
+    \b
+      kraft schema register orders-value order.avsc
+      kraft schema register orders-value shop/order.proto -I .
+    """  # noqa: D301 - click's mark for "keep these lines"
+    client = HttpClient.of(current())
+
+    def send(name: str, body: Body) -> Any:
+        try:
+            return _send(client, f"{_path(name)}/versions", name, body)
+        except RequestFailure as failure:
+            if failure.status == HTTPStatus.CONFLICT and (problems := _problems(client, name, body)):
+                _refuse(client, name, problems)
+            raise
+
+    found = send(subject, _body(options, lambda name, body: int(send(name, body)["version"])))
+    text = f"Version {found['version']} of {printable(subject)} has the id {found['id']}."
+    print_document(current(), found, [text])
+
+
+@command()
+@_schema_file
+def check(*, subject: str, **options: Any) -> None:
+    """Check that FILE is valid, and compatible with SUBJECT; it changes nothing.
+
+    If not, it prints each place with the reason, and the exit code is 1.
+    """
+    client = HttpClient.of(current())
+
+    def version_of(name: str, body: Body) -> int:
+        try:
+            return int(_send(client, _path(name), name, body)["version"])
+        except RequestFailure as failure:
+            if failure.error_code == Code.SUBJECT_NOT_FOUND:
+                raise Failure(
+                    f"the import {printable(name)} is not registered: register it first", failure.exit_code
+                ) from None
+            if failure.error_code != Code.SCHEMA_NOT_FOUND:
+                raise
+        if problems := _problems(client, name, body):
+            _refuse(client, name, problems)
+        current().notice(f"The import {printable(name)} has changed compatibly; its last registered version is used.")
+        return -1
+
+    problems = _problems(client, subject, _body(options, version_of))
+    text = [] if problems else [f"{options['file']} is compatible with {printable(subject)}."]
+    print_document(current(), {"subject": subject, "is_compatible": not problems, "messages": problems}, text)
+    if problems:
+        _refuse(client, subject, problems)
+
+
+def _versions(client: HttpClient, query: str) -> Iterator[Any]:
+    offset = 0
+    while page := client.get(f"/schemas?{query}&offset={offset}&limit={PAGE}"):
+        yield from page
+        if len(page) < PAGE:
+            return
+        offset += PAGE
+
+
+@command()
+@click.argument("subject", required=False)
+@click.option("--deleted", is_flag=True, help="Include what is soft-deleted.")
+def list_schemas(*, subject: str | None, deleted: bool) -> None:
+    """List the subjects with their last versions, or all versions of SUBJECT."""
+    invocation, client = current(), HttpClient.of(current())
+    query = f"deleted={deleted}&" + ("latestOnly=true" if subject is None else f"subjectPrefix={segment(subject)}")
+    found = (row for row in _versions(client, query) if subject in (None, row["subject"]))
+    rows = [{name: value for name, value in row.items() if name != "schema"} for row in found]
+    if not rows and subject is not None:
+        client.get(f"{_path(subject)}/versions")  # says why
+    if not rows and not invocation.is_machine_readable:
+        invocation.notice(client.empty_text("schemas", ": kraft schema register SUBJECT FILE"))
+        return
+    state = Column("DELETED", lambda row: "yes" if row["deleted"] else None)
+    print_rows(invocation, (*COLUMNS, state) if deleted else COLUMNS, rows)
+
+
+def _find(client: HttpClient, subject: str, version: str) -> Any:
+    deleted = "" if version == "latest" else "?deleted=true"
+    return client.get(f"{_path(subject)}/versions/{segment(version)}{deleted}")
+
+
+def _for_terminal(text: str) -> str:
+    return text if terminal_columns() is None else printable_lines(text.encode()).decode()
+
+
+def _readable(text: str) -> str:
+    """Clients register JSON on one line."""
+    try:
+        return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+    except (ValueError, RecursionError):
+        return text
+
+
+@command()
+@click.argument("subject", required=False)
+@click.argument("version", default="latest")
+@click.option("--id", "schema_id", type=click.IntRange(min=0), metavar="N", help="The schema that a record names.")
+def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
+    """Print the schema of a VERSION of SUBJECT, by default of the last one."""
+    if (subject is None) == (schema_id is None):
+        raise click.UsageError("Name either a subject or an --id.")
+    client = HttpClient.of(current())
+    found = client.get(f"/schemas/ids/{schema_id}") if subject is None else _find(client, subject, version)
+    text = found["schema"].removesuffix("\n")
+    is_one_long_line = terminal_columns() is not None and "\n" not in text
+    print_document(current(), found, [_for_terminal(_readable(text) if is_one_long_line else text)])
+
+
+@command()
+@click.argument("subject")
+@click.argument("versions", metavar="[OLD] [NEW]", nargs=-1)
+def diff(*, subject: str, versions: tuple[str, ...]) -> None:
+    """Show how two versions of SUBJECT differ; each is a number, latest, or a file.
+
+    \b
+      kraft schema diff orders-value              the last two versions
+      kraft schema diff orders-value 1            version 1 and the last one
+      kraft schema diff orders-value order.avsc   the last version and a file
+    """  # noqa: D301 - click's mark for "keep these lines"
+    client = HttpClient.of(current())
+
+    def side(name: str) -> tuple[str, list[str]]:
+        if not _is_version(name):
+            return name, _readable(read_text(Path(name))).splitlines()
+        found = _find(client, subject, name)
+        return f"{subject} version {found['version']}", _readable(found["schema"]).splitlines()
+
+    if len(versions) > 2:
+        raise click.UsageError("Name two versions at most.")
+    if not versions and len(versions := tuple(map(str, client.get(f"{_path(subject)}/versions")[-2:]))) == 1:
+        raise Failure(f"{printable(subject)} has only one version: name a file to compare it with")
+    if len(versions) == 1:
+        versions = (*versions, "latest") if _is_version(versions[0]) else ("latest", *versions)
+    (old_name, old), (new_name, new) = map(side, versions)
+    lines = list(difflib.unified_diff(old, new, old_name, new_name, lineterm=""))
+    print_document(current(), {"old": old_name, "new": new_name, "lines": lines}, map(_for_terminal, lines))
+    if not lines:
+        current().notice("They have the same text.")
+
+
+def _is_version(name: str) -> bool:
+    return name == "latest" or name.isdecimal()
+
+
+@command()
+@click.argument("subject", required=False)
+@click.option(
+    *("--set", "level"),
+    type=click.Choice([*(level.value for level in Level), DEFAULT_LEVEL], case_sensitive=False),
+    metavar="LEVEL",
+    help="One of those above, or default.",
+)
+def compatibility(*, subject: str | None, level: str | None) -> None:
+    """Show or set the level of SUBJECT; without it, that of all subjects that have none of their own.
+
+    \b
+      BACKWARD   a new schema reads the records of the last one (the default)
+      FORWARD    the last schema reads the records of a new one
+      FULL       both
+      NONE       any schema is accepted
+    BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE check all versions.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    client, path = HttpClient.of(current()), "/config" if subject is None else f"/config/{segment(subject)}"
+    if level == DEFAULT_LEVEL:
+        try:
+            client.request("DELETE", path, repeatable=True)
+        except RequestFailure as failure:
+            if failure.error_code != Code.SUBJECT_NOT_FOUND:  # it has none of its own
+                raise
+    elif level is not None:
+        client.send("PUT", path, {"compatibility": level}, repeatable=True)
+    found = client.get(f"{path}?defaultToGlobal=true")["compatibilityLevel"]
+    print_document(current(), {"subject": subject, "compatibility": found}, [found])
+
+
+@command()
+@click.argument("subject")
+@click.argument("version", required=False)
+@click.option("--permanent", is_flag=True, help="Also remove the schemas: their records cannot be read any more.")
+def delete(*, subject: str, version: str | None, permanent: bool) -> None:
+    """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
+    invocation, client = current(), HttpClient.of(current())
+    if version is None:
+        client.get(f"{_path(subject)}/versions?deleted=true")
+        path, name = _path(subject), printable(subject)
+    else:
+        number = _find(client, subject, version)["version"]
+        path, name = f"{_path(subject)}/versions/{number}", f"version {number} of {printable(subject)}"
+    invocation.confirm(
+        f"Delete {name} permanently? Its records cannot be read then." if permanent else f"Delete {name}?"
+    )
+    try:
+        deleted = client.request("DELETE", path).document()
+    except RequestFailure as failure:
+        if failure.error_code not in (Code.SUBJECT_SOFT_DELETED, Code.VERSION_SOFT_DELETED):
+            raise
+        if not permanent:
+            raise Failure(f"{name} is deleted already; --permanent removes it", ExitCode.NOT_FOUND) from None
+    if permanent:
+        deleted = client.request("DELETE", f"{path}?permanent=true").document()
+    document = {"subject": subject, "versions": deleted if version is None else [deleted], "permanent": permanent}
+    print_document(invocation, document, [f"Deleted {name}{' permanently' if permanent else ''}."])
+
+
+def _pattern(text: str) -> re.Pattern[str]:
+    try:
+        return re.compile(text)
+    except (re.error, OverflowError, RecursionError) as error:
+        raise click.BadParameter(f"{text} is no regular expression ({error}); write 'orders-.*|logs-.*'.") from None
+
+
+@command()
+@click.option("--from", "url", required=True, metavar="URL", help="The other registry, such as http://registry:8081.")
+@click.option("--from-user", metavar="NAME", help="The user there, or the API key.")
+@click.option("--from-password-file", type=click.Path(path_type=Path), help="The file with that user's password.")
+@click.option("--from-ca-file", type=click.Path(path_type=Path), help="The certificate authority to trust there.")
+@click.option("--subjects", "pattern", type=_pattern, metavar="REGEX", help="Only subjects whose whole name matches.")
+@click.option("--dry-run", is_flag=True, help="Only check that all can be imported.")
+def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, **login: Any) -> None:
+    """Copy the schemas of another registry with their ids, versions and levels, so that its records stay readable.
+
+    It changes nothing if an id or a version means another schema here. Run it again to add what is new.
+    """
+    invocation = current()
+    source, base = _source_of(url, **login)
+    try:
+        copy = RegistryReader(source, base).read(None if pattern is None else pattern.fullmatch)
+    except Failure as failure:
+        raise Failure(f"--from {url}: {failure.message}", failure.exit_code) from None
+    client = HttpClient.of(invocation)
+    check_import(client, copy)
+    added = None if dry_run else import_copy(client, copy)
+    subjects = len({version.subject for version in copy.versions})
+    contents = f"{count(len(copy.versions), 'version')} of {count(subjects, 'subject')}"
+    text = f"{contents} can be imported." if added is None else f"Imported {contents}; {added:,} of them are new here."
+    print_document(invocation, {"subjects": subjects, "versions": len(copy.versions), "added_versions": added}, [text])
+
+
+def _source_of(
+    url: str, *, from_user: str | None, from_password_file: Path | None, from_ca_file: Path | None
+) -> tuple[HttpClient, str]:
+    """The client of the other registry, and the path before its routes."""
+    try:
+        parts = urlsplit(url if "://" in url else f"http://{url}")
+        port = parts.port or (443 if parts.scheme == "https" else 80)
+    except ValueError:
+        parts, port = urlsplit(""), 0
+    if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
+        raise click.UsageError("--from must be like https://registry:8081; a login goes into --from-user.")
+    if (from_user is None) != (from_password_file is None):
+        raise click.UsageError("--from-user and --from-password-file go together.")
+    access = ServerAccess(
+        login=None if from_user is None else Login(from_user, from_password_file), authority_file=from_ca_file
+    )
+    client = HttpClient([Server(parts.scheme, parts.hostname, port, access)])
+    click.get_current_context().call_on_close(client.close)
+    return client, parts.path.rstrip("/")

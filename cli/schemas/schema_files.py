@@ -1,0 +1,76 @@
+"""Turns a schema in a file into the body of a request. The files that a `.proto` imports become references."""
+
+import re
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
+from cli.terminal.failure import ExitCode, Failure
+from schemas.model import BUILT_IN_FOLDERS, LATEST
+
+TYPES_BY_ENDING: Final = {".avsc": "AVRO", ".avro": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
+_TOKEN: Final = re.compile(
+    r"""//[^\n]*|/\*.*?\*/|\bimport\s*(?:public|weak)?\s*["'](?P<name>[^"'\n]+)["']|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'""",
+    re.DOTALL,
+)
+"""An import, or a comment or string in which there is none."""
+
+Body = dict[str, Any]
+Resolve = Callable[[str, Body], int]
+"""Returns the version that a subject has for this schema."""
+
+
+def read_text(file: Path) -> str:
+    try:
+        return decode_text(file.read_bytes()).removeprefix(BYTE_ORDER_MARK)
+    except FileNotFoundError:
+        raise Failure(f"there is no file {file}", ExitCode.NOT_FOUND) from None
+    except NotTextError:
+        raise Failure(f"{file} is not text: save it in UTF-8") from None
+
+
+def parse_reference(text: str) -> Body:
+    """`NAME=SUBJECT` or `NAME=SUBJECT:VERSION`."""
+    name, _, rest = text.rpartition("=")
+    subject, _, version = rest.rpartition(":")
+    if not version.isdecimal():
+        subject, version = rest.removesuffix(":latest"), str(LATEST)
+    if not name or not subject:
+        raise click.BadParameter(f"{text!r} must be NAME=SUBJECT or NAME=SUBJECT:VERSION.")
+    return {"name": name, "subject": subject, "version": int(version)}
+
+
+def body_of(
+    file: Path, schema_type: str | None, references: Sequence[Body], folders: Sequence[Path], resolve: Resolve
+) -> Body:
+    """`folders`: where imports are looked for, before the file's own folder and the current one."""
+    kind = schema_type.upper() if schema_type else TYPES_BY_ENDING.get(file.suffix.lower())
+    if kind is None:
+        raise click.UsageError(f"{file} does not end in .avsc, .json or .proto: name its type with --type.")
+    if kind != "PROTOBUF":
+        return {"schema": read_text(file), "schemaType": kind, "references": list(references)}
+    known: dict[str, Body | None] = {reference["name"]: reference for reference in references}
+
+    def load(one: Path) -> Body:
+        text = read_text(one)
+        names = [name for found in _TOKEN.finditer(text) if (name := found["name"])]
+        own = [reference_to(name, one) for name in names if not name.startswith(BUILT_IN_FOLDERS)]
+        return {"schema": text, "schemaType": kind, "references": own}
+
+    def reference_to(name: str, importer: Path) -> Body:
+        if name not in known:
+            known[name] = None
+            found = next((path for one in (*folders, file.parent, Path()) if (path := one / name).is_file()), None)
+            if found is None:
+                raise Failure(
+                    f"{importer} imports {name}, which is not found: name its folder with -I", ExitCode.NOT_FOUND
+                )
+            known[name] = {"name": name, "subject": name, "version": resolve(name, load(found))}
+        if (reference := known[name]) is None:
+            raise Failure(f"{name} imports itself, through {importer}")
+        return reference
+
+    return load(file)

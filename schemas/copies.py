@@ -1,0 +1,193 @@
+"""A copy of a registry, as backups store it and imports take it, and the rules of an import.
+
+An import only adds. It keeps every id, GUID and soft-deleted version, and refuses the whole copy if an id, a GUID or a
+version means another schema here (C1).
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from graphlib import CycleError, TopologicalSorter
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from schemas.decisions import check_space, check_writable, guid_of, own_settings
+from schemas.errors import Code, RegistryError, invalid_schema
+from schemas.model import OTHER_GUIDS_MAX, Entry, RetiredId, StoredSchema, StoredVersion, SubjectSettings
+from schemas.registry import Place, Registry, size_of
+
+PART_ENTRIES: Final = 200
+PART_BYTES: Final = 512 * 1024
+ENTRIES_MAX: Final = 2_000
+"""Of each list of a part, which also has the schemas that its own refer to."""
+
+
+class RegistryCopy(Struct, kw_only=True):
+    """What a registry stores, or a part of it."""
+
+    schemas: list[StoredSchema] = []
+    versions: list[StoredVersion] = []
+    retired: list[RetiredId] = []
+    settings: list[SubjectSettings] = []
+
+    def add(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            match entry:
+                case StoredSchema():
+                    self.schemas.append(entry)
+                case StoredVersion():
+                    self.versions.append(entry)
+                case RetiredId():
+                    self.retired.append(entry)
+                case SubjectSettings():
+                    self.settings.append(entry)
+
+    def entries(self) -> list[Entry]:
+        return [*self.schemas, *self.versions, *self.retired, *self.settings]
+
+
+class RegistryPart(RegistryCopy, kw_only=True, forbid_unknown_fields=True):
+    """As much of a registry as one request has."""
+
+    schemas: Annotated[list[StoredSchema], Meta(max_length=ENTRIES_MAX)] = []
+    versions: Annotated[list[StoredVersion], Meta(max_length=ENTRIES_MAX)] = []
+    retired: Annotated[list[RetiredId], Meta(max_length=ENTRIES_MAX)] = []
+    settings: Annotated[list[SubjectSettings], Meta(max_length=ENTRIES_MAX)] = []
+
+
+def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
+    """Split a copy into parts that can each be checked alone: a part has all that its versions refer to."""
+    schemas = {schema.schema_id: schema for schema in copy.schemas}
+    versions = {(version.subject, version.version): version for version in copy.versions}
+    taken: dict[Place | int, Entry] = {}
+    size_bytes = 0
+    for place in sorted(versions):
+        size_bytes += _take(place, versions, schemas, taken)
+        if len(taken) >= PART_ENTRIES or size_bytes >= PART_BYTES:
+            yield part_with(taken.values())
+            taken, size_bytes = {}, 0
+    if taken:
+        yield part_with(taken.values())
+    others: list[Entry] = [*copy.retired, *copy.settings]  # last, since a mode may forbid further changes
+    for start in range(0, len(others), ENTRIES_MAX):
+        yield part_with(others[start : start + ENTRIES_MAX])
+
+
+def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> RegistryCopy:
+    """Some subjects of a copy, with their settings and all that they refer to."""
+    schemas = {schema.schema_id: schema for schema in copy.schemas}
+    versions = {(version.subject, version.version): version for version in copy.versions}
+    taken: dict[Place | int, Entry] = {}
+    for place in versions:
+        if is_wanted(place[0]):
+            _take(place, versions, schemas, taken)
+    selected = RegistryCopy(settings=[one for one in copy.settings if one.subject and is_wanted(one.subject)])
+    selected.add(taken.values())
+    return selected
+
+
+def _take(
+    place: Place,
+    versions: dict[Place, StoredVersion],
+    schemas: dict[int, StoredSchema],
+    taken: dict[Place | int, Entry],
+) -> int:
+    """Add a version with all that it needs to `taken`; returns the size of the schemas that were added."""
+    waiting, size_bytes = [place], 0
+    while waiting:
+        if (at := waiting.pop()) not in taken and at in versions:
+            version = taken[at] = versions[at]
+            if version.schema_id not in taken and version.schema_id in schemas:
+                schema = taken[version.schema_id] = schemas[version.schema_id]
+                size_bytes += size_of(schema)
+                waiting += [(reference.subject, reference.version) for reference in schema.source.references]
+    return size_bytes
+
+
+def part_with(entries: Iterable[Entry]) -> RegistryPart:
+    part = RegistryPart()
+    part.add(entries)
+    return part
+
+
+def in_order_of_use(copy: RegistryCopy) -> list[StoredSchema]:
+    """The schemas of the copy, each after those that it refers to."""
+    ids = {(version.subject, version.version): version.schema_id for version in copy.versions}
+    schemas = {schema.schema_id: schema for schema in copy.schemas}
+    if len(schemas) < len(copy.schemas) or len(ids) < len(copy.versions):
+        raise invalid_schema("the import has an id or a version twice")
+    uses = {
+        schema_id: [ids[at] for one in schema.source.references if (at := (one.subject, one.version)) in ids]
+        for schema_id, schema in schemas.items()
+    }
+    try:
+        return [schemas[one] for one in TopologicalSorter(uses).static_order() if one in schemas]
+    except CycleError as cycle:
+        raise invalid_schema(f"the schemas {cycle.args[1][:10]} refer to each other in a circle") from None
+
+
+def import_copy(registry: Registry, copy: RegistryCopy) -> list[Entry]:
+    """The entries that the registry lacks. The copy's schemas have their fingerprints, and are `in_order_of_use`."""
+    versions: dict[int, list[StoredVersion]] = {}
+    for version in copy.versions:
+        if _is_new(registry, version):
+            versions.setdefault(version.schema_id, []).append(version)
+    entries: list[Entry] = []
+    for schema in copy.schemas:
+        if (stored := _schema_to_store(registry, schema)) is not None:
+            entries.append(stored)
+        entries += versions.pop(schema.schema_id, ())
+    if versions:
+        raise invalid_schema(f"the import has a version with the id {min(versions)}, but not that schema")
+    entries += _ids_and_settings(registry, copy)
+    if entries:
+        check_space(registry, entries)
+    return entries
+
+
+def _ids_and_settings(registry: Registry, copy: RegistryCopy) -> Iterator[Entry]:
+    """A level or a mode that is set here stays."""
+    for retired in copy.retired:
+        _check_id(registry, retired.schema_id, retired.fingerprint)
+        if retired.schema_id not in registry.retired and retired.schema_id not in registry.schemas:
+            yield retired
+    for settings in copy.settings:
+        own = own_settings(registry, settings.subject)
+        merged = structs.replace(own, level=own.level or settings.level, mode=own.mode or settings.mode)
+        if merged != own:
+            yield merged
+
+
+def _is_new(registry: Registry, version: StoredVersion) -> bool:
+    own = registry.version_at(version.subject, version.version)
+    if own is None:
+        check_writable(registry, version.subject)
+    elif own.schema_id != version.schema_id:
+        raise RegistryError(
+            Code.ID_DIFFERS,
+            f"version {version.version} of subject {version.subject!r} has the id {own.schema_id} here, not "
+            f"{version.schema_id}: delete the subject here permanently, or import into another cluster",
+        )
+    return own is None
+
+
+def _schema_to_store(registry: Registry, schema: StoredSchema) -> StoredSchema | None:
+    _check_id(registry, schema.schema_id, schema.fingerprint)
+    for guid in schema.guids:
+        if (other := registry.schema(guid)) is not None and other.fingerprint != schema.fingerprint:
+            raise RegistryError(Code.NOT_PERMITTED, f"the GUID {guid} names another schema here, {other.schema_id}")
+    if (own := registry.schemas.get(schema.schema_id)) is None:
+        return structs.replace(schema, guid=schema.guid or guid_of(schema.fingerprint))
+    added = tuple(guid for guid in schema.guids if guid not in own.guids)
+    if len(own.other_guids) + len(added) > OTHER_GUIDS_MAX:
+        raise RegistryError(Code.TOO_LARGE, f"schema {schema.schema_id} would have too many GUIDs")
+    return structs.replace(own, other_guids=own.other_guids + added) if added else None
+
+
+def _check_id(registry: Registry, schema_id: int, fingerprint: bytes) -> None:
+    own = registry.schemas.get(schema_id) or registry.retired.get(schema_id)
+    if own is not None and own.fingerprint != fingerprint:
+        raise RegistryError(
+            Code.NOT_PERMITTED,
+            f"the id {schema_id} {'named' if isinstance(own, RetiredId) else 'names'} another schema here, and records "
+            "with it would be misread: import into a cluster that has not used this id",
+        )

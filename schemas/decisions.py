@@ -1,0 +1,190 @@
+"""The rules of registration, deletion and settings. Each function returns the changes to write, or raises its refusal.
+
+A write may be cut short, so the changes come in an order in which every beginning is a valid state.
+Invariant (C1): a new schema gets an id that no schema has had.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from uuid import UUID
+
+from msgspec import structs
+
+from schemas.errors import Code, RegistryError, invalid_schema, shorten
+from schemas.model import (
+    GLOBAL,
+    LATEST,
+    NUMBER_MAX,
+    REFERENCES_MAX,
+    SCHEMA_BYTES_MAX,
+    STORED_BYTES_MAX,
+    VERSIONS_MAX,
+    Change,
+    Entry,
+    Level,
+    Mode,
+    Removal,
+    RetiredId,
+    SchemaReference,
+    SchemaSource,
+    StoredSchema,
+    StoredVersion,
+    SubjectSettings,
+)
+from schemas.registry import Registry, missing_reference, size_of
+
+
+def check_source(source: SchemaSource) -> None:
+    """Refuse what is wrong with a schema in any registry, without parsing it."""
+    if (size_bytes := source.size_bytes) > SCHEMA_BYTES_MAX:
+        message = f"the schema has {size_bytes:,} bytes, at most {SCHEMA_BYTES_MAX:,} are allowed: use references"
+        raise RegistryError(Code.TOO_LARGE, message)
+    if not source.text.strip():
+        raise invalid_schema("it is empty")
+    if len(source.references) > REFERENCES_MAX:
+        raise invalid_schema(f"it has {len(source.references)} references, at most {REFERENCES_MAX} are allowed")
+    named: dict[str, SchemaReference] = {}
+    for reference in source.references:
+        if not reference.name or named.setdefault(reference.name, reference) != reference:
+            raise invalid_schema(f"each reference needs a name of its own, and {shorten(reference.name)!r} is none")
+
+
+def with_fixed_references(registry: Registry, source: SchemaSource) -> SchemaSource:
+    """Replace the version `LATEST` in references by its number."""
+
+    def fixed(reference: SchemaReference) -> SchemaReference:
+        latest = next(registry.newest_first(reference.subject), None) if reference.version == LATEST else None
+        return reference if latest is None else structs.replace(reference, version=latest.version)
+
+    return structs.replace(source, references=tuple(map(fixed, source.references)))
+
+
+def check_writable(registry: Registry, subject: str) -> None:
+    if registry.mode(subject) is Mode.READONLY:
+        name = "the registry" if subject == GLOBAL else f"subject {subject!r}"
+        raise RegistryError(Code.NOT_PERMITTED, f"{name} is in the mode READONLY: set it to READWRITE first")
+
+
+def check_space(registry: Registry, added: Sequence[Entry]) -> None:
+    if registry.versions_count + sum(isinstance(entry, StoredVersion) for entry in added) > VERSIONS_MAX:
+        limit = f"{VERSIONS_MAX:,} versions"
+    elif registry.size_bytes + sum(map(size_of, added)) > STORED_BYTES_MAX:
+        limit = f"{STORED_BYTES_MAX:,} bytes"
+    else:
+        return
+    raise RegistryError(Code.TOO_LARGE, f"the registry holds at most {limit}: delete some subjects permanently")
+
+
+def next_version(registry: Registry, subject: str) -> int:
+    last = next(registry.newest_first(subject, deleted=True), None)
+    if last is not None and last.version == NUMBER_MAX:
+        raise RegistryError(Code.NOT_PERMITTED, f"subject {subject!r} has used up its version numbers")
+    return 1 if last is None else last.version + 1
+
+
+def versions_to_check(registry: Registry, subject: str) -> list[StoredVersion]:
+    """The versions with which a new one must be compatible."""
+    level = registry.level(subject)
+    return list(
+        islice(registry.newest_first(subject), 0 if level is Level.NONE else None if level.is_transitive else 1)
+    )
+
+
+def guid_of(fingerprint: bytes) -> UUID:
+    return UUID(bytes=fingerprint[:16])
+
+
+def register(registry: Registry, subject: str, source: SchemaSource, fingerprint: bytes, now_ms: int) -> list[Entry]:
+    """The entries of a new version, which is the last of them. The caller checks its compatibility."""
+    check_writable(registry, subject)
+    if registry.mode(subject) is Mode.IMPORT:
+        message = f"subject {subject!r} is in the mode IMPORT: give the schema's id, or set the mode to READWRITE"
+        raise RegistryError(Code.NOT_PERMITTED, message)
+    for reference in source.references:
+        if (version := registry.version_at(reference.subject, reference.version)) is None or version.is_deleted:
+            raise missing_reference(reference)
+    entries: list[Entry] = []
+    if (schema_id := registry.id_with(fingerprint)) is None:
+        if (schema_id := registry.next_id) > NUMBER_MAX:
+            raise RegistryError(Code.NOT_PERMITTED, f"the ids are used up: an import has taken the id {NUMBER_MAX}")
+        entries += [
+            StoredSchema(schema_id=schema_id, guid=guid_of(fingerprint), fingerprint=fingerprint, source=source)
+        ]
+    number = next_version(registry, subject)
+    entries += [StoredVersion(subject=subject, version=number, schema_id=schema_id, created_ms=now_ms)]
+    check_space(registry, entries)
+    return entries
+
+
+def delete(registry: Registry, subject: str, number: int | None, *, permanent: bool) -> list[Change]:
+    """Delete a version, or with None all of the subject. Only what is soft-deleted can be deleted permanently."""
+    registry.check_subject(subject, deleted=True)
+    check_writable(registry, subject)
+    if number is None:
+        versions = list(registry.newest_first(subject, deleted=permanent))
+        name, deleted_code, live_code = f"Subject {subject!r}", Code.SUBJECT_SOFT_DELETED, Code.SUBJECT_NOT_SOFT_DELETED
+    else:
+        versions = [registry.version(subject, number, deleted=permanent or number != LATEST)]
+        name = f"Subject {subject!r} version {versions[0].version}"
+        deleted_code, live_code = Code.VERSION_SOFT_DELETED, Code.VERSION_NOT_SOFT_DELETED
+    are_deleted = all(version.is_deleted for version in versions)
+    if are_deleted and not permanent:
+        raise RegistryError(deleted_code, f"{name} was soft deleted: set permanent=true to delete it permanently")
+    if permanent and not are_deleted:
+        raise RegistryError(live_code, f"{name} was not soft deleted: delete it without permanent=true first")
+    _check_not_referenced(registry, versions, permanent=permanent)
+    if not permanent:
+        return [structs.replace(version, is_deleted=True) for version in versions]
+    changes: list[Change] = [*map(Removal, versions), *_retire(registry, versions)]
+    if number is None and subject in registry.settings:
+        changes.append(Removal(registry.settings[subject]))
+    return changes
+
+
+def _check_not_referenced(registry: Registry, versions: Sequence[StoredVersion], *, permanent: bool) -> None:
+    together = set(versions)
+    for version in versions:
+        for other in registry.referring_versions(version):
+            if other not in together and (permanent or not other.is_deleted):
+                raise RegistryError(
+                    Code.STILL_REFERENCED,
+                    f"schema {other.schema_id} refers to version {version.version} of subject {version.subject!r}: "
+                    f"delete its versions first{', permanently' if permanent else ''}",
+                )
+
+
+def _retire(registry: Registry, removed: Iterable[StoredVersion]) -> Iterable[Change]:
+    """Keep only the ids of the schemas that lose their last version."""
+    for schema_id, count in Counter(version.schema_id for version in removed).items():
+        schema = registry.schemas.get(schema_id)
+        if schema is not None and count == len(registry.versions_with(schema_id)):
+            yield RetiredId(schema_id=schema_id, fingerprint=schema.fingerprint)
+            yield Removal(schema)
+
+
+def set_level(registry: Registry, subject: str, level: Level | None) -> list[Change]:
+    check_writable(registry, subject)
+    return _settings(registry, structs.replace(own_settings(registry, subject), level=level))
+
+
+def set_mode(registry: Registry, subject: str, mode: Mode | None, *, force: bool) -> list[Change]:
+    if mode is Mode.IMPORT and registry.mode(subject) is not Mode.IMPORT and not force:
+        subjects = registry.subjects("") if subject == GLOBAL else [subject]
+        if any(map(registry.has_subject, subjects)):
+            raise RegistryError(Code.NOT_PERMITTED, "there are schemas already: set force=true to import beside them")
+    return _settings(registry, structs.replace(own_settings(registry, subject), mode=mode))
+
+
+def own_settings(registry: Registry, subject: str) -> SubjectSettings:
+    return registry.settings.get(subject) or SubjectSettings(subject=subject)
+
+
+def _settings(registry: Registry, settings: SubjectSettings) -> list[Change]:
+    if settings == own_settings(registry, settings.subject):
+        return []
+    if settings.level is None and settings.mode is None:
+        return [Removal(settings)]
+    if settings.subject not in registry.settings:
+        check_space(registry, [settings])
+    return [settings]

@@ -1,0 +1,116 @@
+"""Avro's times and decimals as text, without rounding. Other logical types stay what they are stored as."""
+
+import datetime as dt
+import re
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final
+
+from schemas.errors import MisfitError
+from schemas.formats.avro_types import AvroType
+from schemas.formats.parsed import quote
+
+DIGITS_MAX: Final = 1000
+_EPOCH: Final = dt.datetime(1970, 1, 1)  # noqa: DTZ001 - local timestamps have no zone, and the others get a Z
+_DIGITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
+_TIMES: Final = {
+    ("int", "date"): ("date", 0),
+    ("int", "time-millis"): ("time", 3),
+    ("long", "time-micros"): ("time", 6),
+    **{
+        ("long", f"{form}-{unit}"): (form, digits)
+        for form in ("timestamp", "local-timestamp")
+        for unit, digits in _DIGITS.items()
+    },
+}
+"""The form and the digits of a second, by type and logical type."""
+_EXAMPLES: Final = {
+    "date": "2026-01-31",
+    "time": "12:30:00",
+    "timestamp": "2026-01-31T12:30:00Z",
+    "local-timestamp": "2026-01-31T12:30:00",
+}
+_FRACTION: Final = re.compile(r"(?<=:\d\d:\d\d)[.,](\d+)")
+
+
+def to_logical(kind: AvroType, value: Any) -> str | None:
+    """The text of a stored value; None if it has none, as a time beyond the year 9999."""
+    if (scale := _scale_of(kind)) is not None:
+        is_short = len(value) <= DIGITS_MAX
+        return f"{Decimal(f'{int.from_bytes(value, signed=True)}e-{scale}'):f}" if is_short else None
+    form, digits = _time_form(kind)
+    return _time_text(form, digits, value) if form else None
+
+
+def _time_text(form: str, digits: int, value: int) -> str | None:
+    seconds, fraction = divmod(value, 10**digits)
+    try:
+        moment = _EPOCH + (dt.timedelta(days=value) if form == "date" else dt.timedelta(seconds=seconds))
+    except OverflowError:
+        return None
+    if form == "date":
+        return moment.date().isoformat()
+    if form == "time":
+        return f"{moment.time().isoformat()}.{fraction:0{digits}}" if moment.date() == _EPOCH.date() else None
+    return f"{moment.isoformat()}.{fraction:0{digits}}{'Z' if form == 'timestamp' else ''}"
+
+
+def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
+    """The value to store; None if `value` is not of a logical type's form. Raises MisfitError."""
+    if (scale := _scale_of(kind)) is not None and type(value) in (str, int, float):
+        return _unscaled(kind, str(value), scale)
+    form, digits = _time_form(kind)
+    if not form or not isinstance(value, str):
+        return None
+    found = _FRACTION.search(value)
+    fraction = found[1].rstrip("0") if found else ""
+    try:
+        seconds = _seconds(form, _FRACTION.sub("", value))
+    except (ValueError, OverflowError):
+        raise MisfitError(f"must be a number or like {_EXAMPLES[form]}, not {quote(value)}") from None
+    if len(fraction) > digits:
+        raise MisfitError(f"has more than {digits} digits of a second: {quote(value)}")
+    return seconds // 86_400 if form == "date" else seconds * 10**digits + int(fraction.ljust(digits, "0"))
+
+
+def _seconds(form: str, text: str) -> int:
+    if form == "date":
+        moment = dt.datetime.combine(dt.date.fromisoformat(text), dt.time())
+    elif form == "time":
+        moment = dt.datetime.combine(_EPOCH, dt.time.fromisoformat(text))
+    else:
+        moment = dt.datetime.fromisoformat(text)
+    offset = moment.utcoffset()
+    if (offset is not None) != (form == "timestamp") or moment.microsecond:
+        raise ValueError(text)
+    return (moment.replace(tzinfo=None) - _EPOCH - (offset or dt.timedelta())) // dt.timedelta(seconds=1)
+
+
+def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
+    precision = kind.attributes["precision"]
+    try:
+        number = Decimal(text)
+    except InvalidOperation:
+        number = Decimal("NaN")
+    unscaled, rest = 0, 1
+    if number.is_finite() and abs(number.adjusted()) <= 2 * DIGITS_MAX:
+        numerator, denominator = number.as_integer_ratio()
+        unscaled, rest = divmod(numerator * 10**scale, denominator)
+    if rest or abs(unscaled) >= 10**precision:
+        raise MisfitError(
+            f"must be a number with {precision} digits at most, {scale} after the point, not {quote(text)}"
+        )
+    length = (unscaled if unscaled >= 0 else ~unscaled).bit_length() // 8 + 1
+    return unscaled.to_bytes(max(length, kind.attributes["size"] if kind.kind == "fixed" else 0), signed=True)
+
+
+def _time_form(kind: AvroType) -> tuple[str, int]:
+    return _TIMES.get((kind.kind, str(kind.attributes["logicalType"])), ("", 0))
+
+
+def _scale_of(kind: AvroType) -> int | None:
+    """The scale of a valid decimal; Avro ignores an invalid logical type."""
+    if kind.attributes["logicalType"] != "decimal" or kind.kind not in ("bytes", "fixed"):
+        return None
+    scale, precision = kind.attributes.get("scale", 0), kind.attributes.get("precision")
+    is_valid = type(scale) is int and type(precision) is int and 0 <= scale <= precision and 0 < precision <= DIGITS_MAX
+    return scale if is_valid else None

@@ -1,0 +1,88 @@
+"""Reads and writes Avro's bytes with fastavro, which gets a simpler schema with the same encoding.
+
+That schema has no logical types, and an enum is its index. Each branch of a union is a record whose one field is named
+by the branch's index, so that neither side has to guess the branch. Values that take no bytes are counted, since
+ten bytes can announce 2^60 of them.
+"""
+
+from io import BytesIO
+from typing import Any, Final
+
+import fastavro
+
+from schemas.errors import MisfitError, shorten
+from schemas.formats.avro_types import AvroType
+
+EMPTY_VALUES_MAX: Final = 100_000
+"""Of a payload, besides ten for each of its bytes."""
+_EMPTY: Final = {"logicalType": "without-bytes"}
+_NO_BRANCHES: Final = ["null"] * 64
+"""fastavro counts a negative index from the end of a union. Those of one byte find these, and are read as None."""
+
+
+class _EmptyValues:
+    """Counts those of the payload that is being read."""
+
+    left = 0
+
+    @classmethod
+    def count(cls, value: Any, *_: Any) -> Any:
+        cls.left -= 1
+        if cls.left < 0:
+            raise MisfitError(f"it has more than {EMPTY_VALUES_MAX:,} values that take no bytes")
+        return value
+
+
+for _kind in ("null", "record", "fixed"):
+    fastavro.read.LOGICAL_READERS[f"{_kind}-without-bytes"] = _EmptyValues.count
+
+
+class AvroPayloads:
+    def __init__(self, kind: AvroType) -> None:
+        self.names: dict[AvroType, str] = {}
+        """The name that each named type and each union has for fastavro."""
+        # As the one field of a record: fastavro parses any other kind of schema again for each payload.
+        root = {"type": "record", "name": "root", "fields": [{"name": "value", "type": self._plain(kind)}]}
+        self._schema: Any = fastavro.parse_schema(root)
+
+    def _plain(self, kind: AvroType) -> Any:
+        if kind.kind == "union":
+            name = self._new_name(kind)
+            branches = ("null" if one.kind == "null" else self._plain(one) for one in kind.parts)
+            return [_record(f"{name}_{at}", {str(at): branch}) for at, branch in enumerate(branches)] + _NO_BRANCHES
+        if kind.parts:
+            return {"type": kind.kind, "items" if kind.kind == "array" else "values": self._plain(kind.parts[0])}
+        if kind in self.names:
+            return self.names[kind]
+        if kind.kind == "record":
+            return _record(self._new_name(kind), {field.name: self._plain(field.type) for field in kind.fields})
+        if kind.kind == "fixed":
+            size = kind.attributes["size"]
+            return {"type": "fixed", "name": self._new_name(kind), "size": size, **({} if size else _EMPTY)}
+        return {"null": {"type": "null", **_EMPTY}, "enum": "int"}.get(kind.kind, kind.kind)
+
+    def _new_name(self, kind: AvroType) -> str:
+        return self.names.setdefault(kind, f"t{len(self.names)}")
+
+    def write(self, value: Any) -> bytes:
+        payload = BytesIO()
+        fastavro.schemaless_writer(payload, self._schema, {"value": value})
+        return payload.getvalue()
+
+    def read(self, payload: bytes) -> Any:
+        """Raises MisfitError."""
+        source, _EmptyValues.left = BytesIO(payload), EMPTY_VALUES_MAX + 10 * len(payload)
+        try:
+            found: Any = fastavro.schemaless_reader(source, self._schema)
+        except EOFError:
+            raise MisfitError("the payload ends before the schema does") from None
+        except (ValueError, IndexError, OverflowError) as error:
+            raise MisfitError(f"byte {source.tell()} of the payload does not fit: {shorten(str(error))}") from None
+        if (left := len(payload) - source.tell()) > 0:
+            raise MisfitError(f"{left} bytes of the payload are left after the end of the schema")
+        return found["value"]
+
+
+def _record(name: str, types: dict[str, Any]) -> dict[str, Any]:
+    fields = [{"name": field, "type": kind} for field, kind in types.items()]
+    return {"type": "record", "name": name, "fields": fields, **({} if fields else _EMPTY)}

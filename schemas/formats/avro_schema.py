@@ -1,0 +1,54 @@
+"""An Avro schema, with all that it refers to."""
+
+from functools import cached_property
+from typing import Any, Self
+
+from schemas.errors import invalid_schema
+from schemas.formats.avro_payloads import AvroPayloads
+from schemas.formats.avro_types import AvroParser
+from schemas.formats.avro_values import JsonConverter, to_json
+from schemas.formats.parsed import ParsedSchema, canonical_json, compact_json, parse_json, parse_value, quote
+from schemas.model import Definition
+
+
+class AvroSchema(ParsedSchema):
+    def __init__(self, definition: Definition) -> None:
+        parser = AvroParser()
+        for file in definition.files:
+            self._type, canonical = parser.parse_file(parse_json(file.text, file.name))
+        self._odd_names = parser.odd_names
+        self.canonical = canonical_json(canonical)
+        self.text = definition.files[-1].text
+
+    def check_new(self) -> None:
+        if self._odd_names:
+            raise invalid_schema(f"{quote(self._odd_names[0])} is no name: use letters, _, and digits after the first")
+
+    def problems_reading(self, writer: Self) -> list[str]:
+        from schemas.formats.avro_compatibility import problems_between  # noqa: PLC0415 - only registrations need it
+
+        return problems_between(self._library_schema, writer._library_schema)
+
+    @cached_property
+    def _library_schema(self) -> Any:
+        from schemas.formats.avro_compatibility import library_schema  # noqa: PLC0415 - as above
+
+        return library_schema(self._type)
+
+    @cached_property
+    def _payloads(self) -> AvroPayloads:
+        return AvroPayloads(self._type)
+
+    def encode(self, document: bytes, *, is_v2: bool) -> bytes:
+        value = JsonConverter(self._payloads.names, is_v2=is_v2).convert(self._type, parse_value(document))
+        return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
+
+    def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
+        return compact_json(self._read(payload, is_v2=is_v2))
+
+    def validate(self, payload: bytes) -> None:
+        self._read(payload, is_v2=True)
+
+    def _read(self, payload: bytes, *, is_v2: bool) -> Any:
+        """Serializers leave out the length if the whole schema is `bytes`."""
+        return to_json(self._type, payload if self._type.kind == "bytes" else self._payloads.read(payload), is_v2=is_v2)

@@ -1,0 +1,161 @@
+"""Parses Avro schemas into types, and into the form that decides whether two are the same.
+
+That form has full names and no `{"type":"string"}`. Unlike Avro's Parsing Canonical Form it keeps defaults, docs and
+logical types. As in Java, a default need not fit its type: connectors write such schemas.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Any, Final, NoReturn
+
+from schemas.errors import invalid_schema, shorten
+from schemas.formats.parsed import quote
+
+PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
+_NAME: Final = re.compile(r"[^\W\d]\w*")
+
+
+@dataclass(eq=False, slots=True)
+class AvroType:
+    kind: str
+    """A primitive, or record, enum, fixed, array, map, union."""
+    attributes: dict[str, Any] = field(default_factory=dict)
+    name: str = ""
+    """The full name of a record, enum or fixed."""
+    fields: list[AvroField] = field(default_factory=list)
+    parts: list[AvroType] = field(default_factory=list)
+    """The branches of a union, or the one type in an array or map."""
+
+    @property
+    def label(self) -> str:
+        return self.name or self.kind
+
+
+@dataclass(eq=False, slots=True)
+class AvroField:
+    name: str
+    type: AvroType
+    attributes: dict[str, Any]
+
+
+class AvroParser:
+    """Knows the named types of all files that it has parsed."""
+
+    def __init__(self) -> None:
+        self.odd_names: list[str] = []
+        """Names in the last file that Avro's specification does not allow."""
+        self._named: dict[str, AvroType] = {}
+        self._of_this_file: set[str] = set()
+
+    def parse_file(self, document: Any) -> tuple[AvroType, Any]:
+        """Return the type, and the canonical form of the document."""
+        self._of_this_file, self.odd_names = set(), []
+        return self._parse(document, "", "")
+
+    def _parse(self, document: Any, namespace: str, place: str) -> tuple[AvroType, Any]:
+        if isinstance(document, str):
+            found = AvroType(document) if document in PRIMITIVES else self._find(document, namespace, place)
+            return found, found.label
+        if isinstance(document, list):
+            return self._union(document, namespace, place)
+        if not isinstance(document, dict) or not isinstance(kind := document.get("type"), str):
+            _refuse(place, f'a type is a name, a list, or an object with a name as its "type", not {quote(document)}')
+        if kind in ("record", "error", "enum", "fixed"):
+            return self._define(document, namespace, place)
+        if kind in ("array", "map"):
+            key = "items" if kind == "array" else "values"
+            if key not in document:
+                _refuse(place, f'the {kind} lacks "{key}"')
+            inner, canonical = self._parse(document[key], namespace, place)
+            return AvroType(kind, document, parts=[inner]), {**document, key: canonical}
+        found = AvroType(kind, document) if kind in PRIMITIVES else self._find(kind, namespace, place)
+        return found, found.label if len(document) == 1 else {**document, "type": found.label}
+
+    def _find(self, name: str, namespace: str, place: str) -> AvroType:
+        found = self._named.get(_full_name(name, namespace)) or self._named.get(name)
+        if found is None:
+            _refuse(place, f"the type {quote(name)} is unknown: define it before its use, or name it as a reference")
+        return found
+
+    def _union(self, document: list[Any], namespace: str, place: str) -> tuple[AvroType, Any]:
+        parsed = [self._parse(branch, namespace, place) for branch in document]
+        labels = {branch.label for branch, _ in parsed}
+        if len(labels) < len(parsed) or any(branch.kind == "union" for branch, _ in parsed):
+            _refuse(place, "a union must not have a type twice, nor another union")
+        return AvroType("union", parts=[branch for branch, _ in parsed]), [canonical for _, canonical in parsed]
+
+    def _define(self, document: dict[str, Any], namespace: str, place: str) -> tuple[AvroType, Any]:
+        kind, own = document["type"], document.get("namespace")
+        if own is not None and not isinstance(own, str):
+            _refuse(place, f"a namespace is a text, not {quote(own)}")
+        name = _full_name(self._name_in(document, place), namespace if own is None else own)
+        if name in self._of_this_file or name in PRIMITIVES:
+            _refuse(place, f"the type {quote(name)} is defined twice: refer to it by its name the second time")
+        self._of_this_file.add(name)
+        namespace, place = name.rpartition(".")[0], place or name.rpartition(".")[2]
+        canonical = {key: value for key, value in document.items() if key != "namespace"} | {"name": name}
+        if aliases := _aliases_in(document, place):
+            canonical["aliases"] = sorted(_full_name(alias, namespace) for alias in aliases)
+        defined = self._named[name] = AvroType("record" if kind == "error" else kind, canonical, name)
+        if kind == "enum":
+            self._check_enum(document, place)
+        elif kind == "fixed":
+            if type(document.get("size")) is not int or document["size"] < 0:
+                _refuse(place, 'a fixed needs a "size" of 0 or more')
+        else:
+            canonical["fields"] = self._fields(defined, document.get("fields"), namespace, place)
+        return defined, canonical
+
+    def _fields(self, record: AvroType, fields: Any, namespace: str, place: str) -> list[Any]:
+        if not isinstance(fields, list) or not all(isinstance(one, dict) for one in fields):
+            _refuse(place, 'a record needs "fields", a list of objects')
+        canonical: dict[str, Any] = {}
+        for one in fields:
+            name = self._name_in(one, place)
+            inner_place = f"{place}.{name}"
+            if name in canonical or "type" not in one:
+                _refuse(inner_place, "the field is there twice" if name in canonical else 'the field lacks "type"')
+            _aliases_in(one, inner_place)
+            inner, inner_canonical = self._parse(one["type"], namespace, inner_place)
+            record.fields.append(AvroField(name, inner, one))
+            canonical[name] = {**one, "type": inner_canonical}
+            if "." in name:
+                self.odd_names.append(name)
+        return list(canonical.values())
+
+    def _check_enum(self, document: dict[str, Any], place: str) -> None:
+        symbols: Any = document.get("symbols")
+        if not _are_texts(symbols) or len(set(symbols)) < len(symbols):
+            _refuse(place, 'an enum needs "symbols", a list of different texts')
+        if document.get("default") not in (None, *symbols):
+            _refuse(place, f"the default {quote(document['default'])} is none of the symbols")
+        self.odd_names += [symbol for symbol in symbols if not _NAME.fullmatch(symbol)]
+
+    def _name_in(self, document: dict[str, Any], place: str) -> str:
+        name = document.get("name")
+        if not isinstance(name, str) or not name.rpartition(".")[2]:
+            _refuse(place, f'"name" is missing in {quote(document)}')
+        if not _NAME.fullmatch(name.rpartition(".")[2]):
+            self.odd_names.append(name)
+        return name
+
+
+def _full_name(name: str, namespace: str) -> str:
+    return name.removeprefix(".") if "." in name or not namespace else f"{namespace}.{name}"
+
+
+def _aliases_in(document: dict[str, Any], place: str) -> list[str]:
+    aliases: list[str] = document.get("aliases", [])
+    if not _are_texts(aliases):
+        _refuse(place, '"aliases" must be a list of names')
+    return aliases
+
+
+def _are_texts(value: Any) -> bool:
+    return isinstance(value, list) and all(isinstance(one, str) for one in value)
+
+
+def _refuse(place: str, reason: str) -> NoReturn:
+    raise invalid_schema(f"{shorten(place)}: {reason}" if place else reason)

@@ -1,0 +1,93 @@
+"""The documents of a JSON Schema, and what a `$ref` in them means.
+
+Invariant: a `$ref` is looked up in the schema and its references only, never over the network or in a file.
+"""
+
+import re
+from typing import Any, Final
+from urllib.parse import unquote, urldefrag, urljoin
+
+from schemas.errors import invalid_schema
+from schemas.formats.parsed import parse_json, quote
+from schemas.model import Definition
+
+BASE: Final = "https://schema.invalid/"
+"""The address of a schema without `$id`."""
+_DRAFT: Final = re.compile(r"https?://json-schema\.org/(?:draft-0([467])|draft/(2019|2020)-\d\d)/schema#?")
+_NOT_SCHEMAS: Final = frozenset({"const", "default", "enum", "examples"})
+_SCHEMAS_BY_NAME: Final = frozenset({"properties", "patternProperties", "definitions", "$defs", "dependentSchemas"})
+
+
+def draft_of(document: Any) -> int:
+    """4, 6, 7, 2019 or 2020; 7 without a known `$schema`, as Confluent's registry assumes."""
+    found = _DRAFT.fullmatch(str(document.get("$schema"))) if isinstance(document, dict) else None
+    return 7 if found is None else int(found[1] or found[2])
+
+
+class JsonDocuments:
+    def __init__(self, definition: Definition) -> None:
+        self._named = {file.name: parse_json(file.text, file.name) for file in definition.files}
+        self.root = self._named.pop("")
+        self.draft = draft_of(self.root)
+        if not isinstance(self.root, dict | bool):
+            raise invalid_schema(f"a JSON Schema is an object, true or false, not {quote(self.root)}")
+        self._by_address: dict[str, Any] = {BASE: self.root}
+        self._bases: dict[int, str] = {}
+        """The address of each object that is a schema, by its identity."""
+        self._index(self.root, BASE)
+        for name, document in self._named.items():
+            address = _join(self._bases.get(id(self.root), BASE), name)
+            self._by_address.setdefault(address, document)
+            self._index(document, address)
+
+    def _index(self, schema: Any, base: str) -> None:
+        if isinstance(schema, list):
+            for one in schema:
+                self._index(one, base)
+        if not isinstance(schema, dict):
+            return
+        if isinstance(own := schema.get("$id", schema.get("id") if self.draft == 4 else None), str):
+            address = _join(base, own)
+            self._by_address.setdefault(address.removesuffix("#"), schema)
+            base = urldefrag(address).url
+        for key in ("$anchor", "$dynamicAnchor"):
+            if isinstance(anchor := schema.get(key), str):
+                self._by_address.setdefault(f"{base}#{anchor}", schema)
+        self._bases[id(schema)] = base
+        for key, inner in schema.items():
+            if key not in _NOT_SCHEMAS:
+                self._index(
+                    list(inner.values()) if key in _SCHEMAS_BY_NAME and isinstance(inner, dict) else inner, base
+                )
+
+    def document_at(self, address: str) -> Any:
+        """Raises LookupError. A reference with a relative name is found from any base."""
+        if address in self._by_address:
+            return self._by_address[address]
+        for name in sorted(self._named, key=len, reverse=True):
+            if address == name or address.endswith("/" + re.sub(r"^(\.{0,2}/)+", "", name)):
+                return self._named[name]
+        raise LookupError("it is none of the schema's references")
+
+    def target_of(self, schema: dict[str, Any]) -> Any:
+        """What the `$ref` of this schema names."""
+        reference = str(schema["$ref"])
+        address = _join(self._bases.get(id(schema), BASE), reference)
+        base, fragment = urldefrag(address)
+        try:
+            found = self.document_at(base)
+            if fragment and not fragment.startswith("/"):
+                return self._by_address[f"{self._bases[id(found)]}#{fragment}"]
+            for step in unquote(fragment).split("/")[1:]:
+                found = found[int(step) if isinstance(found, list) else step.replace("~1", "/").replace("~0", "~")]
+        except (LookupError, TypeError, ValueError):
+            raise invalid_schema(f"$ref {quote(reference)} is neither in the schema nor in its references") from None
+        return found
+
+
+def _join(base: str, reference: str) -> str:
+    """As `urljoin`, also for a fragment in a base like `urn:example`."""
+    try:
+        return base + reference if reference.startswith("#") else urljoin(base, reference)
+    except ValueError:
+        raise invalid_schema(f"{quote(reference)} is not an address") from None

@@ -1,0 +1,130 @@
+"""Whether a reader's Protobuf schema can read what a writer's writes, with the verdicts of Confluent's registry.
+
+Fields are compared by number and wire type. No message may disappear, since any of them can be that of a record.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto
+
+from schemas.formats.protobuf_files import File
+
+Problems = Iterator[str]
+_ENCODINGS: Final = {
+    **dict.fromkeys(("int32", "int64", "uint32", "uint64", "bool", "enum"), "varint"),
+    **dict.fromkeys(("sint32", "sint64"), "zigzag"),
+    **dict.fromkeys(("string", "bytes"), "bytes"),
+    "sfixed32": "fixed32",
+    "sfixed64": "fixed64",
+}
+"""Types with the same encoding can replace each other."""
+
+
+class Types:
+    """A file, and the messages of it and its imports by full name."""
+
+    def __init__(self, file: File, imports: Mapping[str, File]) -> None:
+        self.file = file
+        self.messages: dict[str, Any] = {}
+        self.local_names: dict[str, str] = {}
+        """The names without the package."""
+        for one in (*imports.values(), file):
+            self._add(one.message_type, f".{one.package}." if one.package else ".", "")
+
+    def _add(self, messages: Any, package: str, outer: str) -> None:
+        for message in messages:
+            name = outer + message.name
+            self.messages[package + name], self.local_names[package + name] = message, name
+            self._add(message.nested_type, package, f"{name}.")
+
+    def kind_of(self, field: Any) -> str:
+        if field.type_name in self.messages:
+            return "map" if self.messages[field.type_name].options.map_entry else "message"
+        return str(FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower())
+
+
+def problems_between(reader: Types, writer: Types) -> list[str]:
+    problems = list(_Comparison(reader, writer).all_messages(reader.file.message_type, writer.file.message_type, ""))
+    if reader.file.package != writer.file.package:
+        problems.insert(0, f"the reader's package is {reader.file.package!r}, the writer's {writer.file.package!r}")
+    return problems
+
+
+class _Comparison:
+    def __init__(self, reader: Types, writer: Types) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._compared: dict[tuple[int, int], tuple[Any, Any]] = {}
+
+    def all_messages(self, read: Any, written: Any, outer: str) -> Problems:
+        by_name = {message.name: message for message in read}
+        for message in written:
+            if message.options.map_entry:
+                continue
+            if message.name in by_name:
+                yield from self._message(by_name[message.name], message, outer + message.name)
+            else:
+                yield f"{outer}{message.name}: the reader lacks this message: keep it"
+
+    def _message(self, read: Any, written: Any, place: str) -> Problems:
+        if (id(read), id(written)) in self._compared:
+            return
+        self._compared[id(read), id(written)] = read, written
+        fields, former = ({field.number: field for field in message.field} for message in (read, written))
+        for number in sorted(fields.keys() | former.keys()):
+            field = fields[number] if number in fields else former[number]
+            at = f"{place}.{field.name} = {number}"
+            if number in fields and number in former:
+                yield from self._field(field, former[number], at)
+            elif field.label == FieldDescriptorProto.LABEL_REQUIRED:
+                yield f"{at}: the field is required, and only the {'reader' if number in fields else 'writer'} has it"
+        yield from _oneofs(_members(read), _members(written), fields.keys(), former.keys(), place)
+        yield from self.all_messages(read.nested_type, written.nested_type, f"{place}.")
+
+    def _field(self, field: Any, former: Any, place: str) -> Problems:
+        kind, former_kind = self._reader.kind_of(field), self._writer.kind_of(former)
+        if _ENCODINGS.get(kind, kind) != _ENCODINGS.get(former_kind, former_kind):
+            yield f"{place}: the reader's {kind} cannot read the writer's {former_kind}: use a new number for it"
+        elif kind == "map":
+            entries = self._reader.messages[field.type_name].field, self._writer.messages[former.type_name].field
+            for part, former_part in zip(*entries, strict=False):
+                yield from self._field(part, former_part, f"{place} ({part.name})")
+        elif kind == "message":
+            name, former_name = self._reader.local_names[field.type_name], self._writer.local_names[former.type_name]
+            if name != former_name:
+                yield f"{place}: the reader's message is {name}, the writer's {former_name}: use a new number for it"
+            else:
+                messages = self._reader.messages[field.type_name], self._writer.messages[former.type_name]
+                yield from self._message(*messages, name)
+        elif _ENCODINGS.get(kind) != "bytes":
+            label, former_label = _label(field, self._reader), _label(former, self._writer)
+            if label and former_label and label != former_label:
+                yield f"{place}: the reader's number is {label}, the writer's {former_label}"
+
+
+def _label(field: Any, types: Types) -> str:
+    """As the text has it; empty if it has none."""
+    label = str(FieldDescriptorProto.Label.Name(field.label).removeprefix("LABEL_").lower())
+    is_written = field.proto3_optional or (types.file.syntax in ("", "proto2") and not field.HasField("oneof_index"))
+    return label if label != "optional" or is_written else ""
+
+
+def _members(message: Any) -> dict[int, str]:
+    """The oneof of each field that is in one, by the field's number."""
+    fields = (field for field in message.field if field.HasField("oneof_index") and not field.proto3_optional)
+    return {field.number: message.oneof_decl[field.oneof_index].name for field in fields}
+
+
+def _oneofs(read: dict[int, str], written: dict[int, str], numbers: Any, former_numbers: Any, place: str) -> Problems:
+    origins: dict[str, set[str | int]] = {}
+    for number, oneof in read.items():
+        if number in former_numbers:
+            origins.setdefault(oneof, set()).add(written.get(number, number))
+    for oneof, found in origins.items():
+        if len(found) > 1:
+            yield f"{place}.{oneof}: the writer may set several fields of the reader's oneof, which keeps only one"
+    remaining = {*read.values(), *(oneof for number, oneof in written.items() if number in numbers)}
+    for number, oneof in written.items():
+        if number not in numbers and oneof in remaining:
+            yield f"{place}.{oneof}: the reader lacks field {number} of the writer's oneof: keep it"

@@ -1,0 +1,196 @@
+"""A Protobuf schema, which clients give as the text of a `.proto` file or as its descriptor in base64.
+
+A descriptor is printed and compiled like a text, so both forms of a schema are the same one. A payload begins with the
+indexes of its message; JSON is written as the first message of the file.
+"""
+
+import base64
+import binascii
+import re
+from functools import cached_property
+from typing import Any, Final, Self
+
+from google.protobuf import descriptor_pool, json_format, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import DecodeError, EncodeError
+
+from schemas.errors import MisfitError, invalid_schema, shorten
+from schemas.formats.parsed import ParsedSchema, compact_json, parse_value
+from schemas.formats.protobuf_compatibility import Types, problems_between
+from schemas.formats.protobuf_files import (
+    META,
+    Compiler,
+    File,
+    built_in,
+    built_in_names,
+    canonical_form,
+    messages_in,
+    with_built_in,
+)
+from schemas.formats.protobuf_printer import print_file
+from schemas.model import DEPTH_MAX, Definition, SchemaFile
+
+OWN_NAME: Final = "registered schema.proto"
+FIRST_MESSAGE: Final = b"\0"
+_MAP_ENTRY: Final = re.compile(r"\boption\s+map_entry\s*=\s*true\s*;")
+_MAP_ENTRY_MARK: Final = "this_is_a_map_entry"
+
+
+class ProtobufSchema(ParsedSchema):
+    def __init__(self, definition: Definition, compiler: Compiler) -> None:
+        self._compiler = compiler
+        self._imports: dict[str, File] = {}
+        *references, own = definition.files
+        for reference in references:
+            if built_in(reference.name, compiler) is None:
+                file = self._load(reference)[0]
+                file.name = reference.name
+                self._imports[reference.name] = file
+        self._file, self.text = self._load(own)
+        self._file.name = OWN_NAME
+        self.descriptor = self._file.SerializeToString()
+
+    @cached_property
+    def canonical(self) -> bytes:  # type: ignore[override]  # only a registration needs it
+        return canonical_form(self._file)
+
+    def _load(self, source: SchemaFile) -> tuple[File, str]:
+        """Return the compiled file and its text; adds the built-in files that it imports to `_imports`."""
+        if source.descriptor:
+            file = _parse_descriptor(source.descriptor)
+            with_built_in(file.dependency, self._compiler, self._imports)
+            return file, source.text
+        try:
+            given = base64.b64decode(source.text.strip(), validate=True)
+        except (binascii.Error, ValueError):
+            return self._compile(source.text), source.text
+        text = self._print(_parse_descriptor(given))
+        return self._compile(text), text
+
+    def _print(self, file: File) -> str:
+        with_built_in(file.dependency, self._compiler, self._imports)
+        pool = _pool_with(self._imports)
+        if file.extension or any(message.extension for message in messages_in(file)):  # it may use its own options
+            file.name = OWN_NAME
+            pool = _pool_with({**self._imports, OWN_NAME: file})
+
+        def read_options(options: Any) -> Any:
+            try:
+                kind = pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
+            except KeyError:
+                return options
+            for extension in pool.FindAllExtensions(kind):
+                if extension.message_type is not None:
+                    message_factory.GetMessageClass(extension.message_type)
+            return message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
+
+        try:
+            return print_file(file, read_options)
+        except (LookupError, ValueError, DecodeError) as error:
+            raise invalid_schema(f"the descriptor is inconsistent: {shorten(str(error))}") from None
+
+    def _compile(self, text: str) -> File:
+        """Java's serializers write two things that protoc refuses: a map as its message, and Meta without an import."""
+        if "(confluent." in text and META not in text and "confluent." not in "".join(self._packages()):
+            text += f'\nimport "{META}";'
+        text = _MAP_ENTRY.sub(f'reserved "{_MAP_ENTRY_MARK}";', text)
+        with_built_in(built_in_names(text), self._compiler, self._imports)
+        file = self._compiler(text, list(self._imports.values()))
+        for message in messages_in(file):
+            if _MAP_ENTRY_MARK in message.reserved_name:
+                message.reserved_name.remove(_MAP_ENTRY_MARK)
+                message.options.map_entry = True
+                message.ClearField("oneof_decl")
+                for field in message.field:
+                    field.ClearField("oneof_index")
+                    field.ClearField("proto3_optional")
+        return file
+
+    def _packages(self) -> list[str]:
+        return [f"{file.package}." for name, file in self._imports.items() if not name.startswith("confluent/")]
+
+    def check_new(self) -> None:
+        _ = self._pool
+
+    def problems_reading(self, writer: Self) -> list[str]:
+        return problems_between(Types(self._file, self._imports), Types(writer._file, writer._imports))
+
+    @cached_property
+    def _pool(self) -> Any:
+        return _pool_with({**self._imports, OWN_NAME: self._file})
+
+    def _new_message(self, indexes: list[int]) -> Any:
+        name, messages = self._file.package, self._file.message_type
+        for index in indexes:
+            if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
+                messages = [one for one in messages if not one.options.map_entry]
+            if not 0 <= index < len(messages):
+                raise MisfitError(f"the schema has no message with the indexes {indexes}")
+            name, messages = f"{name}.{messages[index].name}", messages[index].nested_type
+        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
+
+    def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
+        message, value = self._new_message([0]), parse_value(document)
+        if not isinstance(value, dict) and not message.DESCRIPTOR.full_name.startswith("google.protobuf."):
+            raise MisfitError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
+        try:
+            json_format.ParseDict(value, message, descriptor_pool=self._pool)
+            return FIRST_MESSAGE + bytes(message.SerializeToString())
+        except (json_format.ParseError, EncodeError) as error:
+            raise MisfitError(shorten(" ".join(str(error).split()), 400)) from None
+
+    def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
+        return compact_json(
+            json_format.MessageToDict(
+                self._read(payload),
+                always_print_fields_with_no_presence=True,
+                preserving_proto_field_name=not is_v2,
+                descriptor_pool=self._pool,
+            )
+        )
+
+    def validate(self, payload: bytes) -> None:
+        if missing := self._read(payload).FindInitializationErrors():
+            raise MisfitError("is required, but missing", missing[0])
+
+    def _read(self, payload: bytes) -> Any:
+        count, at = _read_index(payload, 0)
+        if not 0 <= count <= DEPTH_MAX:
+            raise MisfitError("the payload does not begin with the indexes of a message")
+        indexes = []
+        for _ in range(count):
+            index, at = _read_index(payload, at)
+            indexes.append(index)
+        message = self._new_message(indexes or [0])
+        try:
+            message.ParseFromString(payload[at:])
+        except DecodeError:
+            raise MisfitError(f"the payload is not a message {message.DESCRIPTOR.full_name}") from None
+        return message
+
+
+def _parse_descriptor(data: bytes) -> File:
+    try:
+        return FileDescriptorProto.FromString(data)
+    except DecodeError:
+        raise invalid_schema("it is neither the text of a .proto file nor a FileDescriptorProto in base64") from None
+
+
+def _pool_with(files: dict[str, File]) -> Any:
+    pool = descriptor_pool.DescriptorPool()
+    for name, file in files.items():
+        try:
+            pool.Add(file)
+        except TypeError as error:
+            raise invalid_schema(f"{shorten(name)}: {shorten(str(error), 400)}") from None
+    return pool
+
+
+def _read_index(payload: bytes, start: int) -> tuple[int, int]:
+    """Read a zigzag varint; returns it and the position after it."""
+    value = 0
+    for count, byte in enumerate(payload[start : start + 5]):
+        value |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            return (value >> 1) ^ -(value & 1), start + count + 1
+    raise MisfitError("the payload does not begin with the indexes of a message")

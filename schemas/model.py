@@ -1,0 +1,187 @@
+"""What the registry stores, and its limits. Field names are stored in its log and in backups."""
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from enum import StrEnum
+from typing import Annotated, Final, Literal, TypeAlias
+from uuid import UUID
+
+import msgspec
+from msgspec import Meta, Struct
+
+SCHEMA_BYTES_MAX: Final = 1024 * 1024
+DEFINITION_BYTES_MAX: Final = 4 * SCHEMA_BYTES_MAX
+"""Of a schema with all that it refers to."""
+DEPTH_MAX: Final = 100
+REFERENCES_MAX: Final = 100
+"""Also of those that a schema has through others."""
+VERSIONS_MAX: Final = 100_000
+STORED_BYTES_MAX: Final = 256 * 1024 * 1024
+NUMBER_MAX: Final = 2**31 - 1
+"""Of ids and versions."""
+OTHER_GUIDS_MAX: Final = 100
+LATEST: Final = -1
+GLOBAL: Final = ""
+"""In place of a subject: the settings of all subjects that have none of their own."""
+BUILT_IN_FOLDERS: Final = ("google/protobuf/", "google/type/", "confluent/")
+"""Protobuf finds these files without a reference."""
+
+SchemaType: TypeAlias = Literal["AVRO", "JSON", "PROTOBUF"]
+SCHEMA_TYPES: Final[tuple[SchemaType, ...]] = ("AVRO", "JSON", "PROTOBUF")
+Number: TypeAlias = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
+Names: TypeAlias = Annotated[tuple[str, ...], Meta(max_length=1_000)]
+
+
+class Level(StrEnum):
+    """Which versions of a subject must be able to read each other's records."""
+
+    NONE = "NONE"
+    BACKWARD = "BACKWARD"
+    BACKWARD_TRANSITIVE = "BACKWARD_TRANSITIVE"
+    FORWARD = "FORWARD"
+    FORWARD_TRANSITIVE = "FORWARD_TRANSITIVE"
+    FULL = "FULL"
+    FULL_TRANSITIVE = "FULL_TRANSITIVE"
+
+    @property
+    def reads_older(self) -> bool:
+        return self.startswith(("BACKWARD", "FULL"))
+
+    @property
+    def is_read_by_older(self) -> bool:
+        return self.startswith(("FORWARD", "FULL"))
+
+    @property
+    def is_transitive(self) -> bool:
+        return self.endswith("_TRANSITIVE")
+
+
+class Mode(StrEnum):
+    """Which changes a subject takes."""
+
+    READWRITE = "READWRITE"
+    READONLY = "READONLY"
+    IMPORT = "IMPORT"
+
+
+class SchemaReference(Struct, frozen=True, order=True):
+    """Another schema that a schema uses."""
+
+    name: str
+    """As the schema names it: an Avro type, the address in a `$ref`, or an imported file."""
+    subject: str
+    version: int
+
+
+References: TypeAlias = Annotated[tuple[SchemaReference, ...], Meta(max_length=10 * REFERENCES_MAX)]
+
+
+class SchemaMetadata(Struct, frozen=True, omit_defaults=True):
+    """What clients store with a schema. It is part of the schema's identity, and has no other effect."""
+
+    tags: Mapping[str, Names] | None = None
+    properties: Mapping[str, str] | None = None
+    sensitive: Names | None = None
+
+
+class SchemaSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A schema as a client gives it."""
+
+    schema_type: SchemaType
+    text: str
+    descriptor: bytes = b""
+    """Of Protobuf: the `FileDescriptorProto` that `text` stands for."""
+    references: References = ()
+    metadata: SchemaMetadata | None = None
+
+    @property
+    def size_bytes(self) -> int:
+        """What counts against `SCHEMA_BYTES_MAX`."""
+        others = msgspec.json.encode((self.references, self.metadata)) if self.references or self.metadata else b""
+        return len(self.text.encode()) + len(others)
+
+
+class StoredSchema(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The schema of an id, which never changes (C1)."""
+
+    schema_id: Number
+    guid: UUID | None = None
+    other_guids: Annotated[tuple[UUID, ...], Meta(max_length=OTHER_GUIDS_MAX)] = ()
+    """Those that it had in the registries from which it was imported later."""
+    fingerprint: bytes = b""
+    """Equal for two spellings of one schema. An import computes it again."""
+    source: SchemaSource
+
+    @property
+    def guids(self) -> tuple[UUID, ...]:
+        return self.other_guids if self.guid is None else (self.guid, *self.other_guids)
+
+
+class StoredVersion(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A version of a subject."""
+
+    subject: str
+    version: Number
+    schema_id: Number
+    created_ms: int = 0
+    is_deleted: bool = False
+    """Soft deletion: lists leave it out, but its records can still be read."""
+
+
+class RetiredId(Struct, frozen=True, kw_only=True, gc=False):
+    """The id of a schema that was deleted permanently: no other schema may get it (C1)."""
+
+    schema_id: Number
+    fingerprint: bytes
+
+
+class SubjectSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The level and the mode of a subject; the empty subject has those of all others."""
+
+    subject: str
+    level: Level | None = None
+    mode: Mode | None = None
+
+
+Entry: TypeAlias = StoredSchema | StoredVersion | RetiredId | SubjectSettings
+
+
+class Removal(Struct, frozen=True):
+    entry: Entry
+
+
+Change: TypeAlias = Entry | Removal
+
+
+class SchemaFile(Struct, frozen=True, array_like=True):
+    """`name` is that of the reference; the schema itself has none."""
+
+    name: str
+    text: str
+    descriptor: bytes = b""
+
+
+class Definition(Struct, frozen=True, array_like=True, cache_hash=True):
+    """All that it takes to parse a schema: each file stands after those that it uses, so the schema itself is last."""
+
+    schema_type: SchemaType
+    files: tuple[SchemaFile, ...]
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(file.text) + len(file.descriptor) for file in self.files)
+
+
+def file_of(name: str, source: SchemaSource) -> SchemaFile:
+    return SchemaFile(name, "" if source.descriptor else source.text, source.descriptor)
+
+
+def fingerprint_of(source: SchemaSource, digest: bytes, referenced: Iterable[bytes]) -> bytes:
+    """The identity of a schema. `digest`: of its canonical form; `referenced`: the fingerprint of each reference."""
+    references = sorted(
+        (reference, fingerprint)
+        for reference, fingerprint in zip(source.references, referenced, strict=True)
+        if source.schema_type != "PROTOBUF" or not reference.name.startswith(BUILT_IN_FOLDERS)
+    )
+    parts = source.schema_type, digest, references, source.metadata
+    return hashlib.sha256(msgspec.json.encode(parts, order="sorted")).digest()

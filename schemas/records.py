@@ -1,0 +1,46 @@
+"""The records of the registry's log. A key is text that names an entry, and its value is the entry in JSON.
+
+Readers ignore unknown fields, so a later release may add some.
+"""
+
+from typing import Final
+
+import msgspec
+
+from schemas.model import Change, Entry, Removal, RetiredId, StoredSchema, StoredVersion, SubjectSettings
+
+_DECODERS: Final[dict[bytes, msgspec.json.Decoder[Entry]]] = {
+    b"schema": msgspec.json.Decoder(StoredSchema),
+    b"version": msgspec.json.Decoder(StoredVersion),
+    b"retired": msgspec.json.Decoder(RetiredId),
+    b"settings": msgspec.json.Decoder(SubjectSettings),
+}
+
+
+def encode_change(change: Change) -> tuple[bytes, bytes | None]:
+    if isinstance(change, Removal):
+        return _key_of(change.entry).encode(), None
+    return _key_of(change).encode(), msgspec.json.encode(change)
+
+
+def decode_entry(key: bytes, value: bytes) -> Entry:
+    """Raises ValueError."""
+    decoder = _DECODERS.get(key.partition(b"/")[0])
+    if decoder is None:
+        raise ValueError("the key is of an unknown kind")
+    try:
+        return decoder.decode(value)
+    except msgspec.DecodeError as error:
+        raise ValueError(str(error)) from None
+
+
+def _key_of(entry: Entry) -> str:
+    match entry:
+        case StoredSchema():
+            return f"schema/{entry.schema_id}"
+        case StoredVersion():
+            return f"version/{entry.version}/{entry.subject}"
+        case RetiredId():
+            return f"retired/{entry.schema_id}"
+        case SubjectSettings():
+            return f"settings/{entry.subject}"

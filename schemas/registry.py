@@ -1,0 +1,302 @@
+"""The state of the registry: schemas by id, the versions of each subject, and settings.
+
+`apply` takes the entries of the log in any order, since compaction does not keep it. No look-up of one subject or
+schema grows with the size of the registry. Invariant (C1): `next_id` is above every id that was ever stored.
+"""
+
+from bisect import bisect_left, insort
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, TypeAlias, TypeVar
+from uuid import UUID  # noqa: TC003 - the type of an attribute
+
+from schemas.errors import Code, RegistryError, invalid_schema, shorten
+from schemas.framing import SchemaKey
+from schemas.model import (
+    DEFINITION_BYTES_MAX,
+    GLOBAL,
+    LATEST,
+    REFERENCES_MAX,
+    Change,
+    Definition,
+    Entry,
+    Level,
+    Mode,
+    Removal,
+    RetiredId,
+    SchemaFile,
+    SchemaReference,
+    SchemaSource,
+    StoredSchema,
+    StoredVersion,
+    SubjectSettings,
+    file_of,
+)
+
+ENTRY_BYTES: Final = 100
+"""What an entry counts against the limit of all stored bytes, besides its texts."""
+DEFAULT_SETTINGS: Final = SubjectSettings(subject=GLOBAL, level=Level.BACKWARD, mode=Mode.READWRITE)
+
+Place: TypeAlias = tuple[str, int]
+"""A subject and a version."""
+Key = TypeVar("Key")
+Member = TypeVar("Member")
+
+
+def size_of(entry: Entry) -> int:
+    if isinstance(entry, StoredSchema):
+        return ENTRY_BYTES + entry.source.size_bytes + len(entry.source.descriptor)
+    return ENTRY_BYTES + (0 if isinstance(entry, RetiredId) else len(entry.subject))
+
+
+class Registry:
+    def __init__(self) -> None:
+        self.next_id = 1
+        self.versions_count = 0
+        self.size_bytes = 0
+        self.schemas: dict[int, StoredSchema] = {}
+        """After a write that was cut short, one may have no version: then clients do not see it."""
+        self.retired: dict[int, RetiredId] = {}
+        self.settings: dict[str, SubjectSettings] = {}
+        self._versions: dict[str, dict[int, StoredVersion]] = {}
+        """Of each subject, in ascending order."""
+        self._subjects: list[str] = []
+        self._live_counts = Counter[str]()
+        self._places: dict[int, dict[str, set[int]]] = {}
+        """By id: the subjects that have the schema, with the versions."""
+        self._ids_by_fingerprint: dict[bytes, set[int]] = {}
+        self._ids_by_guid: dict[UUID, set[int]] = {}
+        self._referrers: dict[Place, set[int]] = {}
+
+    # ---- changes
+
+    def apply(self, change: Change) -> None:
+        entry = change.entry if isinstance(change, Removal) else change
+        is_kept = entry is change
+        former: Entry | None
+        match entry:
+            case StoredSchema():
+                former = self._put_schema(entry, is_kept=is_kept)
+            case StoredVersion():
+                former = self._put_version(entry, is_kept=is_kept)
+            case RetiredId():
+                former = _put(self.retired, entry.schema_id, entry if is_kept else None)
+            case SubjectSettings():
+                former = _put(self.settings, entry.subject, entry if is_kept else None)
+        if not isinstance(entry, SubjectSettings):
+            self.next_id = max(self.next_id, entry.schema_id + 1)
+        self.size_bytes += (size_of(entry) if is_kept else 0) - (0 if former is None else size_of(former))
+
+    def _put_schema(self, schema: StoredSchema, *, is_kept: bool) -> StoredSchema | None:
+        change = _add if is_kept else _discard
+        change(self._ids_by_fingerprint, schema.fingerprint, schema.schema_id)
+        for guid in schema.guids:
+            change(self._ids_by_guid, guid, schema.schema_id)
+        for reference in schema.source.references:
+            change(self._referrers, (reference.subject, reference.version), schema.schema_id)
+        return _put(self.schemas, schema.schema_id, schema if is_kept else None)
+
+    def _put_version(self, version: StoredVersion, *, is_kept: bool) -> StoredVersion | None:
+        subject, number = version.subject, version.version
+        if subject not in self._versions:
+            self._versions[subject] = {}
+            insort(self._subjects, subject)
+        versions = self._versions[subject]
+        is_in_order = number in versions or number > next(reversed(versions), 0)
+        if (former := _put(versions, number, version if is_kept else None)) is not None:
+            self._count(former, -1)
+        if is_kept:
+            self._count(version, 1)
+        if not versions:
+            del self._versions[subject], self._live_counts[subject]
+            del self._subjects[bisect_left(self._subjects, subject)]
+        elif not is_in_order:
+            self._versions[subject] = dict(sorted(versions.items()))
+        return former
+
+    def _count(self, version: StoredVersion, step: int) -> None:
+        self.versions_count += step
+        self._live_counts[version.subject] += 0 if version.is_deleted else step
+        places = self._places.setdefault(version.schema_id, {})
+        (_add if step > 0 else _discard)(places, version.subject, version.version)
+        if not places:
+            del self._places[version.schema_id]
+
+    # ---- subjects
+
+    @property
+    def subjects_count(self) -> int:
+        return len(self._subjects)
+
+    def subjects(self, prefix: str) -> list[str]:
+        """In ascending order, soft-deleted ones too."""
+        return self._subjects[bisect_left(self._subjects, prefix) : bisect_left(self._subjects, f"{prefix}\U0010ffff")]
+
+    def select(self, subjects: Iterable[str], *, are_live: bool) -> list[str]:
+        """Those with a version that is not deleted, or the others."""
+        counts = self._live_counts
+        return [subject for subject in subjects if (counts[subject] > 0) is are_live]
+
+    def has_subject(self, subject: str, *, deleted: bool = False) -> bool:
+        return subject in self._versions if deleted else self._live_counts[subject] > 0
+
+    def check_subject(self, subject: str, *, deleted: bool = False) -> None:
+        if not self.has_subject(subject, deleted=deleted):
+            raise subject_not_found(subject)
+
+    def newest_first(self, subject: str, *, deleted: bool = False) -> Iterator[StoredVersion]:
+        versions = reversed(self._versions.get(subject, {}).values())
+        return (version for version in versions if deleted or not version.is_deleted)
+
+    def version_at(self, subject: str, number: int) -> StoredVersion | None:
+        return self._versions.get(subject, {}).get(number)
+
+    def version(self, subject: str, number: int, *, deleted: bool = False) -> StoredVersion:
+        """`number` may be `LATEST`. Raises SUBJECT_NOT_FOUND or VERSION_NOT_FOUND."""
+        self.check_subject(subject, deleted=deleted)
+        if number == LATEST:
+            return next(self.newest_first(subject, deleted=deleted))
+        found = self.version_at(subject, number)
+        if found is None or (found.is_deleted and not deleted):
+            raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found in subject {subject!r}")
+        return found
+
+    def version_with(self, subject: str, fingerprint: bytes, *, deleted: bool = False) -> StoredVersion | None:
+        return next((one for one in self.versions_of(subject, fingerprint) if deleted or not one.is_deleted), None)
+
+    def versions_of(self, subject: str, fingerprint: bytes) -> list[StoredVersion]:
+        """The subject's versions of this schema: live ones first, then by the lowest id and the highest number."""
+        found = (
+            self._versions[subject][number]
+            for schema_id in self._ids_by_fingerprint.get(fingerprint, ())
+            for number in self._places.get(schema_id, {}).get(subject, ())
+        )
+        return sorted(found, key=lambda version: (version.is_deleted, version.schema_id, -version.version))
+
+    def level(self, subject: str) -> Level:
+        return next(settings.level for settings in self._settings_of(subject) if settings.level is not None)
+
+    def mode(self, subject: str) -> Mode:
+        return next(settings.mode for settings in self._settings_of(subject) if settings.mode is not None)
+
+    def _settings_of(self, subject: str) -> Iterator[SubjectSettings]:
+        yield from (self.settings[name] for name in (subject, GLOBAL) if name in self.settings)
+        yield DEFAULT_SETTINGS
+
+    # ---- schemas
+
+    def schema(self, key: SchemaKey) -> StoredSchema | None:
+        """The schema with this id or GUID, if a version has it."""
+        ids: Iterable[int] = (key,) if isinstance(key, int) else sorted(self._ids_by_guid.get(key, ()))
+        return next((self.schemas[one] for one in ids if one in self._places and one in self.schemas), None)
+
+    def schema_of(self, version: StoredVersion) -> StoredSchema:
+        """Raises SCHEMA_NOT_FOUND if damage to the log has taken it."""
+        if (schema := self.schemas.get(version.schema_id)) is None:
+            raise schema_not_found(version.schema_id)
+        return schema
+
+    def id_with(self, fingerprint: bytes) -> int | None:
+        return min(self._ids_by_fingerprint.get(fingerprint, ()), default=None)
+
+    def subjects_with(self, schema_id: int) -> list[str]:
+        return list(self._places.get(schema_id, ()))
+
+    def versions_with(self, schema_id: int) -> list[StoredVersion]:
+        places = self._places.get(schema_id, {})
+        return [self._versions[subject][number] for subject in sorted(places) for number in sorted(places[subject])]
+
+    def referring_versions(self, version: StoredVersion) -> Iterator[StoredVersion]:
+        """The versions whose schemas name this one, soft-deleted ones too."""
+        for schema_id in sorted(self._referrers.get((version.subject, version.version), ())):
+            yield from self.versions_with(schema_id)
+
+    def subjects_using(self, schema_id: int) -> set[str]:
+        """The subjects with this schema, or with one that refers to it, also through others."""
+        subjects, waiting, seen = set[str](), [schema_id], {schema_id}
+        while waiting:
+            for subject, numbers in self._places.get(waiting.pop(), {}).items():
+                subjects.add(subject)
+                referrers = {one for number in numbers for one in self._referrers.get((subject, number), ())} - seen
+                seen |= referrers
+                waiting += referrers
+        return subjects
+
+    def referenced(self, reference: SchemaReference) -> StoredSchema:
+        """Raises INVALID_SCHEMA if there is no such version."""
+        if (version := self.version_at(reference.subject, reference.version)) is None:
+            raise missing_reference(reference)
+        return self.schema_of(version)
+
+    def definition_of(self, source: SchemaSource) -> Definition:
+        return definition_of(source, lambda reference: self.referenced(reference).source)
+
+    def entries(self) -> list[Entry]:
+        """All that is stored."""
+        entries: list[Entry] = [*self.schemas.values(), *self.retired.values(), *self.settings.values()]
+        for versions in self._versions.values():
+            entries += versions.values()
+        return entries
+
+
+def definition_of(source: SchemaSource, find: Callable[[SchemaReference], SchemaSource]) -> Definition:
+    """Collect all that a schema refers to. Of two references with one name, the one nearer to the schema counts."""
+    chosen: dict[str, SchemaSource] = {}
+    waiting = list(source.references)
+    for reference in waiting:
+        if reference.name not in chosen:
+            if len(chosen) == REFERENCES_MAX:
+                raise invalid_schema(f"it refers to more than {REFERENCES_MAX} schemas, also through others")
+            other = chosen[reference.name] = find(reference)
+            if other.schema_type != source.schema_type:
+                raise invalid_schema(f"the reference {shorten(reference.name)!r} is of the type {other.schema_type}")
+            waiting += other.references
+    files: list[SchemaFile] = []
+
+    def add(name: str, one: SchemaSource) -> None:
+        for reference in one.references:
+            if (used := chosen.pop(reference.name, None)) is not None:
+                add(reference.name, used)
+        files.append(file_of(name, one))
+
+    add("", source)
+    definition = Definition(source.schema_type, tuple(files))
+    if definition.size_bytes > DEFINITION_BYTES_MAX:
+        message = f"the schema and those that it refers to have more than {DEFINITION_BYTES_MAX:,} bytes: split them"
+        raise RegistryError(Code.TOO_LARGE, message)
+    return definition
+
+
+def subject_not_found(subject: str) -> RegistryError:
+    return RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject {subject!r} not found")
+
+
+def schema_not_found(key: SchemaKey | str) -> RegistryError:
+    return RegistryError(Code.SCHEMA_NOT_FOUND, f"Schema {key} not found")
+
+
+def missing_reference(reference: SchemaReference) -> RegistryError:
+    return invalid_schema(
+        f"the reference {shorten(reference.name)!r} names version {reference.version} of subject "
+        f"{shorten(reference.subject)!r}, which does not exist: register it first"
+    )
+
+
+def _put(entries: dict[Key, Member], key: Key, entry: Member | None) -> Member | None:
+    former = entries.get(key)
+    if entry is not None:
+        entries[key] = entry
+    elif former is not None:
+        del entries[key]
+    return former
+
+
+def _add(index: dict[Key, set[Member]], key: Key, member: Member) -> None:
+    index.setdefault(key, set()).add(member)
+
+
+def _discard(index: dict[Key, set[Member]], key: Key, member: Member) -> None:
+    members = index.get(key, set())
+    members.discard(member)
+    if not members:
+        index.pop(key, None)

@@ -1,0 +1,201 @@
+"""Avro: which schemas are the same, which read each other, and their JSON."""
+
+import datetime as dt
+import io
+import json
+from decimal import Decimal
+
+import fastavro
+import pytest
+
+from schemas.errors import MisfitError, RegistryError
+from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, parse, record
+
+
+def avro(schema, **references):
+    return parse("AVRO", schema, **references)
+
+
+def logical(kind, name, **more):
+    return {"type": kind, "logicalType": name, **more}
+
+
+def enum(*symbols, **more):
+    return {"type": "enum", "name": "Size", "symbols": list(symbols), **more}
+
+
+def test_spellings_of_a_schema_are_the_same_one():
+    short = record(("size", enum("S")), ("other", "Size"), ("item", "string"), namespace="shop")
+    long = record(("size", enum("S", namespace="shop")), ("other", "shop.Size"), ("item", {"type": "string"}))
+    assert avro(short).canonical == avro(dict(reversed(long.items())) | {"name": "shop.Order"}).canonical
+
+
+@pytest.mark.parametrize(
+    "other",
+    [record(("id", "long", 1)), record(("id", "long"), doc="d"), record(("id", logical("long", "timestamp-millis")))],
+)
+def test_defaults_docs_and_logical_types_make_another_schema(other):
+    assert avro(record(("id", "long"))).canonical != avro(other).canonical
+
+
+def nested(depth):
+    return "int" if depth == 0 else {"type": "array", "items": nested(depth - 1)}
+
+
+@pytest.mark.parametrize(
+    ("schema", "reason"),
+    [
+        (record(("a", record(("b", "Money"), name="Inner"))), 'Order.a.b: the type "Money" is unknown'),
+        (record(("a", "int"), ("a", "int")), "Order.a: the field is there twice"),
+        (record(("a", ["int", {"type": "int"}])), "Order.a: a union must not have a type twice"),
+        (record(("a", record())), "is defined twice"),
+        (record(("a", enum("S", default="M"))), 'the default "M" is none of the symbols'),
+        ({"type": "record", "name": "R"}, 'needs "fields"'),
+        (record(("first-name", "int")), '"first-name" is no name'),
+        (nested(101), "more than 100 levels"),
+        (7, "a type is a name"),
+    ],
+)
+def test_an_invalid_schema_is_refused_with_the_place(schema, reason):
+    with pytest.raises(RegistryError, match=reason):
+        avro(schema).check_new()
+
+
+def test_a_default_that_does_not_fit_is_refused_only_when_it_is_needed():
+    schema = avro(record(("a", "int", "none")))
+    schema.check_new()
+    assert b"\x02" == schema.encode(b'{"a":1}', is_v2=False)
+    with pytest.raises(MisfitError, match="a: is missing, and its default does not fit"):
+        schema.encode(b"{}", is_v2=False)
+
+
+@pytest.mark.parametrize(
+    ("reader", "writer", "problem"),
+    [
+        (ORDER_WITH_NOTE, ORDER, None),
+        (ORDER, ORDER_WITH_NOTE, None),
+        (record(("id", "double")), record(("id", "int")), None),
+        (record(name="New", namespace="a", aliases=["Order"]), record(namespace="a"), None),
+        (enum("S", default="S"), enum("S", "M"), None),
+        (record(("next", ["null", "Order"]), ("n", "long")), record(("next", ["null", "Order"]), ("n", "int")), None),
+        (ORDER, record(("id", "long")), "Order.item: the writer lacks this field"),
+        (record(("id", "int")), ORDER, "Order.id: the reader's int cannot read the writer's long"),
+        (
+            record(("a", "int")),
+            record(("a", ["null", "int"])),
+            "Order.a: the reader's int cannot read the writer's null",
+        ),
+        (
+            record(("a", ["null", enum("S")])),
+            record(("a", ["null", enum("S", "M")])),
+            'Order.a: the reader\'s enum lacks ["M"]',
+        ),
+        (record(name="New"), record(), "New: the reader's New was Order"),
+    ],
+)
+def test_compatibility_names_the_place(reader, writer, problem):
+    problems = avro(reader).problems_reading(avro(writer))
+    assert [True] * bool(problem) == [one.startswith(problem) for one in problems], problems
+
+
+EVERYTHING = record(
+    ("time", logical("long", "timestamp-micros")),
+    ("day", logical("int", "date")),
+    ("price", logical("bytes", "decimal", precision=30, scale=2)),
+    ("size", enum("S", "M")),
+    ("raw", {"type": "fixed", "name": "Raw", "size": 2}),
+    ("parts", {"type": "map", "values": {"type": "array", "items": ["null", "float", "Order"]}}),
+)
+
+
+def test_json_becomes_the_bytes_that_another_writer_makes():
+    document = {
+        "time": "1969-12-31T23:59:59.000001Z",
+        "day": "2026-01-31",
+        "price": "-1234567890123456789012345678.90",
+        "size": "M",
+        "raw": "AP8=",
+        "parts": {"é": [None, 0.1]},
+    }
+    payload = avro(EVERYTHING).encode(json.dumps(document).encode(), is_v2=False)
+    assert {
+        "time": dt.datetime(1969, 12, 31, 23, 59, 59, 1, tzinfo=dt.UTC),
+        "day": dt.date(2026, 1, 31),
+        "price": Decimal(document["price"]),
+        "size": "M",
+        "raw": b"\0\xff",
+        "parts": {"é": [None, pytest.approx(0.1)]},
+    } == fastavro.schemaless_reader(io.BytesIO(payload), EVERYTHING)
+    assert document == json.loads(avro(EVERYTHING).decode(payload, is_v2=False))
+
+
+@pytest.mark.parametrize(
+    ("schema", "given", "read", "in_v2"),
+    [
+        (["null", "string"], {"string": "a"}, "a", {"string": "a"}),
+        (["float", "double"], 0.123456789012, 0.123456789012, {"double": 0.123456789012}),
+        (["null", "bytes"], "/w==", "/w==", {"bytes": "\xff"}),
+        ("double", "NaN", "NaN", "NaN"),
+        (logical("long", "timestamp-millis"), "1970-01-01T01:00:01+01:00", "1970-01-01T00:00:01.000Z", 1000),
+        (logical("long", "timestamp-millis"), 2**63 - 1, 2**63 - 1, 2**63 - 1),
+        (logical("long", "local-timestamp-nanos"), 1, "1970-01-01T00:00:00.000000001", 1),
+        (logical("int", "time-millis"), "00:00:01.5", "00:00:01.500", 1500),
+        (
+            ORDER_WITH_NOTE,
+            {"id": 1, "item": ""},
+            {"id": 1, "item": "", "note": None},
+            {"id": 1, "item": "", "note": None},
+        ),
+    ],
+)
+def test_a_value_is_read_back_without_loss(schema, given, read, in_v2):
+    parsed = avro(schema)
+    payload = parsed.encode(json.dumps(given).encode(), is_v2=False)
+    assert [read, in_v2] == [json.loads(parsed.decode(payload, is_v2=is_v2)) for is_v2 in (False, True)]
+    assert payload == parsed.encode(json.dumps(in_v2).encode(), is_v2=True)
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "reason"),
+    [
+        (ORDER, {"id": 1}, "item: is missing"),
+        (ORDER, {"id": 1, "item": "", "iten": ""}, "iten: is not a field of Order"),
+        (ORDER, {"id": True, "item": ""}, "id: must be a whole number"),
+        ("int", 2**31, "32 bits"),
+        ("float", 1e39, "32 bits"),
+        ({"type": "array", "items": ["null", ORDER]}, [None, {"id": "1", "item": ""}], r"\[1\].id: must be a whole"),
+        (logical("long", "timestamp-millis"), "2026-01-31T12:00:00", "like 2026-01-31T12:30:00Z"),
+        (logical("long", "timestamp-millis"), "2026-01-31T12:00:00.0001Z", "more than 3 digits"),
+        (logical("bytes", "decimal", precision=4, scale=2), "1.001", "2 after the point"),
+        (logical("bytes", "decimal", precision=4, scale=2), "1e999999999", "4 digits at most"),
+    ],
+)
+def test_a_value_that_would_change_is_refused(schema, value, reason):
+    with pytest.raises(MisfitError, match=reason):
+        avro(schema).encode(json.dumps(value).encode(), is_v2=False)
+
+
+@pytest.mark.parametrize(
+    ("schema", "payload"),
+    [
+        (ORDER, b"\x02"),
+        (ORDER, b"\x02\x00x"),
+        (ORDER, b"\x02\x02\xff"),
+        (ORDER, b"\x02\x01abc"),
+        (["null", "int"], b"\x04"),
+        (["int", "null"], b"\x01"),
+        (record(("a", {"type": "array", "items": ["int", "null"]})), b"\x02\x01\x00"),
+        (enum("S", "M"), b"\x01"),
+        ENDLESS_NULLS,
+        ({"type": "array", "items": record()}, ENDLESS_NULLS[1]),
+        ("int", b"\xff\xff\xff\xff\x7f"),
+    ],
+)
+def test_bytes_that_java_could_not_read_do_not_fit(schema, payload):
+    with pytest.raises(MisfitError):
+        avro(schema).validate(payload)
+
+
+def test_a_type_of_a_reference_is_found_by_its_name():
+    schema = avro(record(("size", "Size"), namespace="shop"), size=enum("S", "M", namespace="shop"))
+    assert b'{"size":"M"}' == schema.decode(b"\x02", is_v2=False)

@@ -1,0 +1,115 @@
+"""The registry's log: its name, a coordinator that moves, writes that outlive their request, and damage (C1, C2)."""
+
+import asyncio
+import random
+
+import pytest
+
+from broker.schemas import calls
+from broker.schemas.shard import RegistryShard
+from metadata.deciding.config_changes import check_topic_settings
+from metadata.image import Image
+from schemas import decisions
+from schemas.errors import RegistryError
+from schemas.model import Level, SchemaSource
+from schemas.records import decode_entry, encode_change
+from schemas.registry import Registry
+from tests.api.http.real_groups import C
+from tests.schemas.conftest import registry_cluster
+from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, record
+from tests.waiting import until
+from wire.errors import RefusedError
+from wire.record_batch import build_batch
+
+
+async def test_a_topic_of_a_user_keeps_the_name_and_the_log_outlives_a_restart_and_damage(tmp_path):
+    async with registry_cluster(tmp_path) as api:
+        assert [] == await api.ok("GET", "/subjects")
+        await api.cluster.create("_.schemas")
+        await api.cluster.create("__schemas_2")
+        first = await api.register("s", ORDER)
+        assert (await api.ok("GET", f"{C}/topics/__schemas_3"))["is_internal"]
+        assert not (await api.ok("GET", f"{C}/topics/__schemas_2"))["is_internal"]
+        assert 204 == (await api("DELETE", f"{C}/topics/_.schemas")).status
+        lost = await api.register("t", "int")
+        [shard] = api.cluster.running_nodes[0].coordinators.schema_host.shards()
+        damage = [(key, b"{", (), 1) for key in (b"schema/%d" % lost, b"version/1/t")]
+        await shard.replica.append(build_batch(damage), acks=-1, timeout_ms=30_000)
+        await api.cluster.members[1].stop()
+        started = await api.cluster.start_node(1)
+        await until(lambda: started.is_ready)
+        assert first == await api.register("s", ORDER)
+        assert lost < await api.register("s", ORDER_WITH_NOTE)
+        assert "__schemas" not in started.node.image.topic_ids
+
+
+async def test_known_ids_are_served_while_the_coordinator_moves_and_the_next_one_goes_on(tmp_path):
+    async with registry_cluster(tmp_path, 3) as api:
+        first = await api.register("s", ORDER)
+        former = api.coordinator_id
+        other = former % 3 + 1
+        await api.ok("GET", f"/schemas/ids/{first}", node=other)
+        api.cluster.members[former].node.coordinators.schema_host.resign()
+        await api.ok("GET", f"/schemas/ids/{first}", node=other)
+        registering = asyncio.create_task(api.register("s", ORDER_WITH_NOTE, node=other))
+        await api.cluster.members[former].leave()
+        assert first + 1 == await registering
+        assert [1, 2] == await api.ok("GET", "/subjects/s/versions", node=other)
+
+
+async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_path, monkeypatch):
+    async with registry_cluster(tmp_path) as api:
+        await api.register("s", record())
+        coordinator = api.cluster.running_nodes[0].coordinators.schema_host.shard_at(0).coordinator
+        append = RegistryShard._append
+
+        def source(kind, default):
+            return SchemaSource(schema_type="AVRO", text=str(record(("n", kind, default))).replace("'", '"'))
+
+        def append_and_give_up(shard, write):
+            append(shard, write)
+            given_up.cancel()
+
+        waiting = []
+        monkeypatch.setattr(RegistryShard, "_append", append_and_give_up)
+        monkeypatch.setattr(RegistryShard, "_wait", lambda _shard, appended, _ms: waiting.append(appended))
+        given_up = asyncio.create_task(coordinator.answer(calls.RegisterSchema("s", source("int", 0))))
+        await asyncio.wait([given_up])
+        assert (True, 1) == (given_up.cancelled(), len(waiting))
+        monkeypatch.undo()
+        with pytest.raises(RegistryError, match="incompatible"):
+            await coordinator.answer(calls.RegisterSchema("s", source("string", "")))
+
+
+def any_changes(registry, chance):
+    subject, text, luck = chance.choice("abc"), chance.choice("uvwxyzabcdefghijkl"), chance.random()
+    if luck < 0.2:
+        return decisions.register(registry, subject, SchemaSource(schema_type="AVRO", text=text), text.encode() * 16, 0)
+    if luck < 0.9:
+        return decisions.delete(registry, subject, chance.choice([None, -1, 1, 2]), permanent=luck < 0.6)
+    return decisions.set_level(registry, subject, chance.choice([None, Level.FULL]))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_compacted_log_gives_the_same_registry_in_any_order(seed):
+    chance, registry, log, named = random.Random(seed), Registry(), {}, {}
+    for _ in range(1000):
+        try:
+            changes = any_changes(registry, chance)
+        except RegistryError:
+            continue
+        for change in changes[: chance.choice([None, None, None, 1])]:  # a write may be cut short
+            registry.apply(change)
+            log.update([encode_change(change)])
+        assert all(named.setdefault(one, schema.source) == schema.source for one, schema in registry.schemas.items())
+    loaded, records = Registry(), [one for one in log.items() if one[1] is not None]
+    for key, value in chance.sample(records, len(records)):
+        loaded.apply(decode_entry(key, value))
+    assert vars(registry) == vars(loaded)
+    assert loaded.next_id > max(named) > len(registry.schemas)
+
+
+def test_before_an_upgrade_no_topic_gets_a_setting_that_older_nodes_lack():
+    image = Image.empty("c", cluster_metadata_version=3)
+    with pytest.raises(RefusedError, match="kraft cluster upgrade"):
+        check_topic_settings(image, ["confluent.value.schema.validation"])

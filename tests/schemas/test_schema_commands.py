@@ -1,0 +1,136 @@
+"""`kraft schema`, `produce --schema`, `consume --decode`, and schemas in backups, against real nodes."""
+
+import json
+
+import pytest
+
+from tests.schemas.conftest import registry_cluster
+from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, ORDERS, proto, record, text_of
+
+
+@pytest.fixture
+async def source(tmp_path):
+    async with registry_cluster(tmp_path / "source") as made:
+        yield made
+
+
+@pytest.fixture
+async def target(tmp_path):
+    async with registry_cluster(tmp_path / "target") as made:
+        yield made
+
+
+def save(path, schema):
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(text_of(schema))
+    return path
+
+
+async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
+    first, second, bad = (
+        save(tmp_path / f"{at}.avsc", one) for at, one in enumerate((ORDER, ORDER_WITH_NOTE, record(("n", "int"))))
+    )
+    assert "Version 1 of s has the id 1.\n" in (await kraft(source, "schema", "register", "s", first)).out
+    await kraft(source, "schema", "check", "s", second)
+    for verb in ("check", "register"):
+        assert (
+            "\n  version 1, read by the new one: Order.n: the writer lacks"
+            in (await kraft(source, "schema", verb, "s", bad, code=1)).err
+        )
+    await kraft(source, "schema", "register", "s", second)
+    assert ["s", "2", "2", "AVRO", "-"] == (await kraft(source, "schema", "list")).out.splitlines()[1].split()
+    assert ORDER == json.loads((await kraft(source, "schema", "get", "s", "1")).out)
+    assert '+      "name": "note",' in (await kraft(source, "schema", "diff", "s")).out.splitlines()
+    assert (await kraft(source, "schema", "compatibility", "s", "--set", "none")).out.endswith("NONE\n")
+    assert (await kraft(source, "schema", "compatibility", "s", "--set", "default")).out.endswith("BACKWARD\n")
+    await kraft(source, "schema", "delete", "s", code=1)
+    await kraft(source, "schema", "delete", "s", "1", "-y")
+    await kraft(source, "schema", "delete", "s", "--permanent", "-y")
+    await kraft(source, "schema", "get", "--id", "1", code=3)
+
+
+async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraft, source, tmp_path, monkeypatch):
+    save(tmp_path / "shop/money.proto", proto("message Money { double amount = 1; }"))
+    text = proto(
+        '// import "none.proto";\nmessage Order { Money price = 1; }', "shop/money.proto", "google/type/date.proto"
+    )
+    await kraft(source, "schema", "check", "t-value", save(tmp_path / "shop/order.proto", text), code=3)
+    await kraft(source, "schema", "register", "t-value", "shop/order.proto")
+    assert ["shop/money.proto", "t-value"] == await source.ok("GET", "/subjects")
+    await source.cluster.create("t")
+    await kraft(source, "produce", "t", "--schema", '{"price":{"amount":0.5}}')
+    (tmp_path / "lines").write_text('{"price":{"amount":2}}\n{"prize":1}\n{}\n')
+    with (tmp_path / "lines").open() as lines:
+        monkeypatch.setattr("sys.stdin", lines)
+        failed = await kraft(source, "produce", "t", "--schema", code=1)
+    assert ("line 2: the value does not fit" in failed.err, "resume at line 2" in failed.err) == (True, True)
+    await kraft(source, "produce", "t", "plain")
+    printed = await kraft(source, "consume", "t", "--from-beginning", "--decode")
+    assert '{"price":{"amount":0.5}}\n{"price":{"amount":2.0}}\nplain\n' == printed.out
+    monkeypatch.setattr("signal.signal", lambda *_: None)  # the command runs in a thread
+    printed = await kraft(
+        source, "consume", "t", "-g", "g", "--from-beginning", "-n", "3", "--decode", "--format", "json"
+    )
+    assert [{"price": {"amount": 0.5}}, {"price": {"amount": 2}}, "plain"] == [
+        one["value"] for one in json.loads(printed.out)
+    ]
+
+
+async def fill(api):
+    """A gap in the ids, a reference to a subject that sorts later, a soft-deleted version, and a level."""
+    await api.register("gone", "double")
+    await api.ok("DELETE", "/subjects/gone")
+    await api.ok("DELETE", "/subjects/gone?permanent=true")
+    await api.register("z", record(name="Part"))
+    await api.register("a-value", record(("part", "Part")), references=[{"name": "Part", "subject": "z", "version": 1}])
+    await api.register("b-value", ORDERS["JSON"], "JSON")
+    await api.ok("DELETE", "/subjects/b-value")
+    await api.ok("PUT", "/config/a-value", json={"compatibility": "FULL"})
+    return await api.ok("GET", "/schemas?deleted=true")
+
+
+async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source, target, monkeypatch):
+    monkeypatch.setattr("schemas.copies.PART_ENTRIES", 1)
+    schemas, arguments = await fill(source), ("schema", "import", "--from", source.cluster.url("/"))
+    await kraft(target, *arguments, "--dry-run")
+    assert [] == await target.ok("GET", "/subjects")
+    assert "3 of them are new" in (await kraft(target, *arguments)).out
+    assert "0 of them are new" in (await kraft(target, *arguments)).out
+    assert schemas == await target.ok("GET", "/schemas?deleted=true")
+    assert {"compatibilityLevel": "FULL"} == await target.ok("GET", "/config/a-value")
+    assert await target.register("own", "int") == await source.register("zz", "long")
+    await source.register("c", "string")
+    assert "names another schema here" in (await kraft(target, *arguments, code=1)).err
+    assert "c" not in await target.ok("GET", "/subjects")
+
+
+async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, source, target, tmp_path, monkeypatch):
+    monkeypatch.setattr("broker.schemas.coordinator.PART_BYTES", 1)
+    schemas = await fill(source)
+    await source.cluster.create("a", confluent_value_schema_validation="true")
+    await source.write("a", json={"value": {"data": {"part": {}}}})
+    await kraft(source, "backup", tmp_path / "all")
+    await kraft(target, "restore", tmp_path / "all")
+    assert schemas == await target.ok("GET", "/schemas?deleted=true")
+    assert await source.decoded("a") == await target.decoded("a")
+    exports = [await api.cluster.running_nodes[0].schemas.export() for api in (source, target)]
+    assert (exports[0].retired, exports[0].settings) == (exports[1].retired, exports[1].settings)
+
+
+@pytest.mark.parametrize("options", [(("--topics", "a"), ()), ((), ("--topics", "a"))], ids=["backup", "restore"])
+async def test_some_topics_come_with_their_schemas_only(kraft, source, target, tmp_path, options):
+    await fill(source)
+    await source.cluster.create("a")
+    await kraft(source, "backup", tmp_path / "some", *options[0])
+    await kraft(target, "restore", tmp_path / "some", *options[1])
+    assert ["a-value", "z"] == await target.ok("GET", "/subjects?deleted=true")
+
+
+async def test_a_restore_that_would_give_an_id_another_meaning_changes_nothing(kraft, source, target, tmp_path):
+    await source.register("a-value", "int")
+    await source.cluster.create("a")
+    await kraft(source, "backup", tmp_path / "all")
+    await target.register("own", "string")
+    assert "--without-schemas" in (await kraft(target, "restore", tmp_path / "all", code=4)).err
+    assert "a" not in target.cluster.running_nodes[0].image.topic_ids
+    await kraft(target, "restore", tmp_path / "all", "--without-schemas")
