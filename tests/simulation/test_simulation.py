@@ -68,7 +68,7 @@ FOUND_IN_SECONDS = (
     "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
     "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
-    "old_epochs_commit_anything", "sessions_forgotten_after_failover",
+    "present_epochs_commit_anything", "sessions_forgotten_after_failover",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 20,

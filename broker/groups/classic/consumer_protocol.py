@@ -67,7 +67,12 @@ def encode_subscription(topics: Iterable[str]) -> bytes:
 def decode_subscription(data: bytes) -> Subscription:
     """Decode a subscription; raises DecodeError."""
     version, rest = _versioned(data)
-    message = codec.decode(_Subscription, rest, version)
+    try:
+        message = codec.decode(_Subscription, rest, version)
+    except DecodeError:
+        if version != 1:
+            raise
+        message = codec.decode(_Subscription, rest, 0)  # kafka-go says 1, and writes 0
     return Subscription(tuple(message.topics), tuple(_flat(message.owned_partitions)), message.generation_id)
 
 

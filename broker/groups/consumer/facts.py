@@ -94,32 +94,31 @@ class ConsumerFacts(Group):
         if commit.generation_id < 0 and (not self.members or (in_transaction and has_no_member)):
             return ErrorCode.NONE
         member, refusal = self.find_member(commit.member_id, commit.instance_id)
-        if member is None or self._may_commit(member, commit):
+        if member is None or (
+            self._may_commit(member, commit) and not (in_transaction and self.lost_partitions(commit))
+        ):
             return refusal
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def _may_commit(self, member: Member, commit: OffsetsToCommit) -> bool:
-        """Whether the member has held each partition since the epoch of the commit (KIP-1251).
-
-        With its present epoch it may also commit partitions that no other member has or is about to get. Kafka accepts
-        those of others too, so that a commit that a client repeats with a newer epoch moves their offsets back.
-        """
+        """An older epoch counts for the partitions that the member has held since then (KIP-1251)."""
         epoch, holding, topic_ids = commit.generation_id, member.holding, self.context.image().topic_ids
-        if not 0 <= epoch <= holding.epoch:
-            return False
-        for name, index in commit.offsets:
-            partition = (topic_ids[name], index) if name in topic_ids else None
-            since = None if partition is None else holding.held_since(partition)
-            if since is not None:
-                if epoch < since:
-                    return False
-            elif epoch < holding.epoch or (partition is not None and self._is_of_another(member, name, partition)):
-                return False
-        return True
+        if not 0 <= epoch < holding.epoch:
+            return epoch == holding.epoch >= 0
+        held = (holding.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)
+        return all(since is not None and since <= epoch for since in held)
+
+    def lost_partitions(self, commit: OffsetsToCommit, /) -> Collection[TopicPartition]:
+        """Kafka stores these too, so a commit that a client repeats with a newer epoch moves offsets back (G2)."""
+        member, topic_ids = self.members.get(commit.member_id), self.context.image().topic_ids
+        if member is None:
+            return ()
+        known = ((one, (topic_ids[one.topic], one.partition)) for one in commit.offsets if one.topic in topic_ids)
+        return {one for one, partition in known if self._is_of_another(member, one.topic, partition)}
 
     def _is_of_another(self, member: Member, topic: str, partition: Partition) -> bool:
         if partition in self.members.holders:
-            return True
+            return member.holding.held_since(partition) is None
         return topic in self.topics_in_use() and partition not in self.targets.get(member.member_id, NO_TARGET)
 
     def fetch_error(self, member_id: str | None, epoch: int, /) -> ErrorCode:

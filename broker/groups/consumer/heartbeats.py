@@ -29,6 +29,8 @@ from wire.messages.consumer_group_heartbeat import (
 
 WAITING_INTERVAL_MS: Final = 500
 """The longest interval of a member that waits for partitions. Kafka keeps its 5 s, for each step of a rebalance."""
+WAITING_MS_PER_MEMBER: Final = 3
+"""A large group waits longer, or its heartbeats would take most of a core whenever it rebalances."""
 UNCHANGED: Final = -1
 
 Answer = Callable[[ConsumerGroupHeartbeatResponse], None]
@@ -66,8 +68,11 @@ def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSetting
     names, epoch = request.subscribed_topic_names, request.member_epoch
     if epoch < STATIC_LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None):
         raise _invalid(f"member_epoch can't be {epoch}: -1 leaves the group, and -2 needs an instance_id")
-    if request.rebalance_timeout_ms < (0 if epoch == JOIN_EPOCH else UNCHANGED):
-        raise _invalid(f"rebalance_timeout_ms can't be {request.rebalance_timeout_ms}: a member joins with its own")
+    if request.rebalance_timeout_ms < UNCHANGED:
+        raise _invalid(f"rebalance_timeout_ms can't be {request.rebalance_timeout_ms}")
+    if epoch == JOIN_EPOCH and request.rebalance_timeout_ms == UNCHANGED:
+        # librdkafka sends this if it has left in the middle of a rebalance. Kafka's INVALID_REQUEST ends the client.
+        raise RefusedError(ErrorCode.FENCED_MEMBER_EPOCH, "a member joins with its rebalance_timeout_ms: join again")
     if epoch == JOIN_EPOCH and request.topic_partitions != []:
         raise _invalid("a member that joins owns nothing: topic_partitions must be empty")
     if epoch == JOIN_EPOCH and names is None and request.subscribed_topic_regex is None:
@@ -241,13 +246,15 @@ def _response(group: ConsumerGroup, member: Member, *, has_assignment: bool) -> 
     default_ms = group.context.settings.consumer_heartbeat_interval_ms
     interval_ms = group.context.number(group.group_id, CONSUMER_HEARTBEAT_INTERVAL, default_ms)
     interval_ms = min(interval_ms, member.session_timeout_ms // 2)
+    if not group.is_settled(member):
+        interval_ms = min(interval_ms, max(WAITING_INTERVAL_MS, WAITING_MS_PER_MEMBER * len(group.members)))
     assignment = None
     if has_assignment:
         assignment = Assignment([TopicPartitions(*one) for one in by_topic(member.holding.assigned).items()])
     return ConsumerGroupHeartbeatResponse(
         member_id=member.member_id,
         member_epoch=member.holding.epoch,
-        heartbeat_interval_ms=interval_ms if group.is_settled(member) else min(interval_ms, WAITING_INTERVAL_MS),
+        heartbeat_interval_ms=interval_ms,
         assignment=assignment,
     )
 

@@ -104,6 +104,7 @@ def test_subscriptions_are_read_in_every_version_and_written_in_version_1():
     subscription = encode_subscription(["a", "b"])
     assert b"\x00\x01" == subscription[:2]
     assert Subscription(("a", "b")) == decode_subscription(subscription)
+    assert Subscription(("a", "b")) == decode_subscription(subscription[:-4]), "as kafka-go writes it"
     own = b"\x00\x00\x00\x01\x00\x01a\x00\x00\x00\x01\x00\x00\x00\x07"
     in_3 = b"\x00\x03\x00\x00\x00\x01\x00\x01a\xff\xff\xff\xff" + own + b"\x00\x00\x00\x09\xff\xff"
     assert Subscription(("a",), (TopicPartition("a", 7),), 9) == decode_subscription(in_3)

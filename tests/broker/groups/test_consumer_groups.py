@@ -5,6 +5,7 @@ from msgspec import structs
 
 from broker.groups.consumer.heartbeats import Matches
 from broker.groups.group import GroupState
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from tests.broker.groups.consumer_conversation import Consumer, conversation, fail_over, settle
 from tests.broker.groups.conversation import image_with
 from wire.errors import ErrorCode
@@ -88,11 +89,11 @@ def test_only_the_epoch_before_a_lost_answer_is_accepted(group, a, b):
 
 def test_a_commit_counts_for_what_the_member_has_held_since_its_epoch(group, a, b):
     old = a.epoch
-    assert (ErrorCode.NONE, STALE) == (a.commit("t3"), b.commit("t3"))
+    assert ErrorCode.NONE == a.commit("t3")
     a.step("t0 t1")
-    assert [STALE, STALE] == [a.commit("t3", old), a.commit("t3")]
+    assert STALE == a.commit("t3", old)
     b.step()
-    assert [ErrorCode.NONE, STALE, STALE] == [a.commit("t0", old), a.commit("t3"), a.commit("t0", a.epoch + 1)]
+    assert [ErrorCode.NONE, STALE, STALE] == [a.commit("t0", old), a.commit("t3", old), a.commit("t0", a.epoch + 1)]
     assert [ErrorCode.NONE, STALE] == [a.commit("u0"), a.commit("u0", old)], "the group does not assign this topic"
     b.step(member_epoch=-1)
     assert ALL == a.step()
@@ -101,6 +102,26 @@ def test_a_commit_counts_for_what_the_member_has_held_since_its_epoch(group, a, 
     assert ErrorCode.UNKNOWN_MEMBER_ID == group.code(group.commit(1))
     errors = [group.current.fetch_error(*one) for one in (("a", a.epoch), (None, -1), ("a", old), ("b", a.epoch))]
     assert [ErrorCode.NONE, ErrorCode.NONE, STALE, ErrorCode.UNKNOWN_MEMBER_ID] == errors
+
+
+def test_a_commit_passes_over_the_partitions_of_others_unless_it_is_in_a_transaction(group, a, b):
+    def commit(member, offset):
+        offsets = dict.fromkeys([TopicPartition("t", 0), TopicPartition("t", 3)], CommittedOffset(offset))
+        asked = OffsetsToCommit("g", member.member_id, None, member.epoch, offsets, None)
+        group.core.offsets.commit(-offset, asked, group.now)
+        group.carry_out()
+        stored = group.core.offsets.committed("g").by_topic.get("t", {})
+        return {index: one.offset for index, one in stored.items()}, group.current.commit_error(
+            asked, in_transaction=True
+        )
+
+    assert ({}, STALE) == commit(b, 1)
+    assert ({0: 2, 3: 2}, ErrorCode.NONE) == commit(a, 2)
+    a.step("t0 t1")
+    assert ({0: 3, 3: 2}, STALE) == commit(a, 3), "the partition is on its way"
+    b.step()
+    assert [({0: 3, 3: 4}, STALE), ({0: 5, 3: 4}, STALE)] == [commit(b, 4), commit(a, 5)]
+    assert ErrorCode.NONE == a.commit("t3")
 
 
 def test_a_static_member_hands_its_partitions_to_its_next_process(group, a):
@@ -245,7 +266,8 @@ def test_of_two_holders_in_the_log_the_earlier_one_keeps_the_partition(group, a,
         ({"member_id": "\ufffd" * 11_000}, ErrorCode.INVALID_REQUEST),
         ({"member_epoch": -2}, ErrorCode.INVALID_REQUEST),
         ({"member_epoch": -3}, ErrorCode.INVALID_REQUEST),
-        ({"rebalance_timeout_ms": -1}, ErrorCode.INVALID_REQUEST),
+        ({"rebalance_timeout_ms": -2}, ErrorCode.INVALID_REQUEST),
+        ({"rebalance_timeout_ms": -1, "topic_partitions": None}, ErrorCode.FENCED_MEMBER_EPOCH),
         ({"topic_partitions": None}, ErrorCode.INVALID_REQUEST),
         ({"subscribed_topic_names": None}, ErrorCode.INVALID_REQUEST),
         ({"subscribed_topic_names": ["x" * 30_000] * 40}, ErrorCode.INVALID_REQUEST),

@@ -41,7 +41,7 @@ def test_there_and_back(group, old, fails_over):
     look()
     assert (REJOIN, "t0 t1", "t2 t3", ErrorCode.NONE) == (old.beat(), old.step("t0 t1"), new.step(), old.beat())
     lost = group.commit(9, old.joined.member_id, old.joined.generation_id, partition=3)
-    assert ErrorCode.ILLEGAL_GENERATION == group.code(lost)
+    assert (ErrorCode.NONE, [0]) == (group.code(lost), [*group.current.offsets.by_topic["t"]]), "it is passed over"
     new.step(member_epoch=-1)
     assert ((GroupType.CLASSIC, False), REJOIN) == (look(), old.beat())
     old.join("t0 t1")

@@ -109,7 +109,8 @@ class Member(Client, ABC):
             member_id, (epoch, partition) = self.member_id, self.rng.choice(self._past)
             if isinstance(self, ConsumerMember) and self.rng.random() < 0.5:
                 epoch = self.epoch
-            topics = [OffsetCommitRequestTopic("", partition[0], [OffsetCommitRequestPartition(partition[1], 1)])]
+            offset = next(self._owners.offsets)
+            topics = [OffsetCommitRequestTopic("", partition[0], [OffsetCommitRequestPartition(partition[1], offset)])]
             request, sent_s = OffsetCommitRequest(GROUP, epoch, member_id, topics=topics), self.cluster.loop.time()
             try:
                 answer = await self.ask(self.leader_of(0, OFFSETS_TOPIC), ApiKey.OFFSET_COMMIT, 10, request)
@@ -118,7 +119,7 @@ class Member(Client, ABC):
             code = ErrorCode(answer.topics[0].partitions[0].error_code)
             self.outcomes[code.name if code else "ok"] += 1
             if not code:
-                self._owners.committed(member_id, partition, sent_s)
+                self._owners.committed(member_id, partition, offset, sent_s)
 
 
 class ConsumerMember(Member):

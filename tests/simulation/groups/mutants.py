@@ -41,17 +41,6 @@ def conversion_frees_partitions() -> Iterator[None]:
         yield
 
 
-@mutant("every older epoch of a member may commit", "G2", kind=GROUPS)
-def old_epochs_commit_anything() -> Iterator[None]:
-    may_commit = ConsumerFacts._may_commit
-
-    def is_old_or_may(group: ConsumerFacts, member: Any, commit: Any) -> bool:
-        return commit.generation_id < member.holding.epoch or may_commit(group, member, commit)
-
-    with patch.object(ConsumerFacts, "_may_commit", is_old_or_may):
-        yield
-
-
 @mutant("the present epoch of a member may commit the partitions of others", "G2", kind=GROUPS)
 def present_epochs_commit_anything() -> Iterator[None]:
     with patch.object(ConsumerFacts, "_is_of_another", lambda *_: False):

@@ -4,6 +4,7 @@ A member that its coordinator has removed may read on, since it does not know; i
 """
 
 import contextlib
+import itertools
 from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Any
@@ -14,6 +15,7 @@ from broker.groups.classic.group import ClassicGroup
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.group import GroupState
 from broker.groups.journal import Journal
+from broker.groups.offset_store import OffsetStore
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.virtual_loop import current_process
@@ -26,6 +28,9 @@ class Owners:
         self._reading: dict[str, dict[Partition, float]] = {}
         """By member id, with the time since which it reads each."""
         self._removed_s: dict[str, float] = {}
+        self.offsets = itertools.count()
+        """Each commit has its own."""
+        self._stored: set[int] = set()
 
     def owner_of(self, partition: Partition) -> tuple[str, float] | None:
         """The member that reads the partition, and since when."""
@@ -47,9 +52,9 @@ class Owners:
         if self._removed_s.get(member_id, sent_s) < sent_s:
             del self._removed_s[member_id]
 
-    def committed(self, member_id: str, partition: Partition, sent_s: float) -> None:
-        """A commit has succeeded; no other member may have been the owner all the while (G2)."""
-        owner = self.owner_of(partition)
+    def committed(self, member_id: str, partition: Partition, offset: int, sent_s: float) -> None:
+        """A commit has succeeded; if it was stored, no other member may have been the owner all the while (G2)."""
+        owner = self.owner_of(partition) if offset in self._stored else None
         if owner is not None and owner[0] != member_id and owner[1] < sent_s:
             raise ViolationError("G2", f"{member_id} commits {partition} at {sent_s:.4f}, which {owner} reads")
 
@@ -57,6 +62,7 @@ class Owners:
     def watching(self) -> Iterator[None]:
         """Learn of removals and conversions, and report each write of a group as a moment of doubt."""
         drop, remove, begin = ConsumerGroup._drop, ClassicGroup._remove, Journal._begin
+        write = OffsetStore._write_offsets
 
         def drop_and_note(group: ConsumerGroup, member: Any, now: Any) -> None:
             self._removed_s[member.member_id] = self._cluster.loop.time()
@@ -71,7 +77,12 @@ class Owners:
             self._cluster.watch.on_point("changes group", [current_process().address])
             return begin(journal)
 
+        def write_and_note(store: OffsetStore, group: Any, offsets: Any, **more: Any) -> None:
+            self._stored.update(one.offset for one in offsets.values() if one is not None)
+            write(store, group, offsets, **more)
+
         with (
+            patch.object(OffsetStore, "_write_offsets", write_and_note),
             patch.object(ConsumerGroup, "_drop", drop_and_note),
             patch.object(ClassicGroup, "_remove", remove_and_note),
             patch.object(Journal, "_begin", begin_and_report),
