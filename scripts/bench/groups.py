@@ -4,18 +4,27 @@ Requests: pipelined heartbeats and empty fetches; CPU is the user and system tim
 process's first thread. Connections: the node's memory for 1,000 idle ones. Generations: members use the project's
 codec, each on its own connection, send heartbeats and rejoin when the coordinator asks for it; the time counts from the
 cause (a member joins, leaves or loses its connection) until every member has its assignment of the new generation. The
-members share the machine with the node.
+members share the machine with the node. Groups of KIP-848 are measured beside Kafka with its defaults, if it is there.
 """
 
+import argparse
 import asyncio
 import contextlib
+import mmap
+import sys
+import tempfile
 import time
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Final
 
+from scripts.bench import consumer_protocol
+from scripts.bench.bounds import probe
 from scripts.bench.kafka import cpu_s, create
 from scripts.bench.kafka_producer import KafkaConnection, Leaders
 from scripts.bench.nodes import Node, cluster
+from scripts.bench.peers import kafka_servers
+from scripts.bench.peers.processes import AbsentError, Server
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 from wire.connection import ClientConnection
@@ -31,6 +40,7 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignmen
 from wire.schema import Message
 
 TOPIC: Final = "read"
+LARGE_PARTITIONS: Final = 10_000
 PIPELINED: Final = 64
 CPU_US_MAX: Final = 40.0
 IDLE_CONNECTIONS: Final = 1000
@@ -262,11 +272,61 @@ def measure_generations(node: Node, members: int, *, session_s: float, heartbeat
     ]
 
 
-def main() -> None:
-    options = parser(__doc__ or "")
-    options.add_argument("--seconds", type=float, default=3.0, help="of each kind of request (default: 3)")
-    options.add_argument("--members", type=int, default=1000, help="of the large group (default: 1000)")
-    chosen = options.parse_args()
+def measure_consumer_protocol(server: Server, *, members: int) -> dict[str, float]:
+    found = asyncio.run(consumer_protocol.rebalances(server, members=100, partitions=300, rounds=3))
+    return found | {"idle": asyncio.run(consumer_protocol.idle_percent(server, members=members, seconds=20))}
+
+
+def measure_longest_turn(directory: str | None, *, members: int) -> dict[str, float]:
+    """The longest callback and turn of a node's loop while it assigns 10,000 partitions, in ms of CPU time."""
+    with cluster(directory=directory, settings=SETTINGS) as made:
+        made.stop()
+        (path := made.directory / "node-1" / "probe").write_bytes(bytes(probe.FIGURES_BYTES))
+        with path.open("r+b") as file:
+            figures = memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
+        figures[probe.CALLBACK] = -1.0
+        made.start_node_alone(script=Path(probe.__file__))
+        port = kafka_port(made.nodes[0].directory)
+        asyncio.run(consumer_protocol.create_topic(port, "large", LARGE_PARTITIONS))
+        while not 0 < figures[probe.WAITS_SINCE] < time.monotonic() - 0.1:  # until it has opened all logs
+            time.sleep(0.01)
+        figures[probe.TURN] = figures[probe.CALLBACK] = 0.0
+        asyncio.run(consumer_protocol.large_assignments(port, members=members, partitions=LARGE_PARTITIONS))
+        return {"callback": 1000 * figures[probe.CALLBACK], "turn": 1000 * figures[probe.TURN]}
+
+
+def compare_consumer_protocol(directory: str | None, *, members: int, alone: bool) -> list[dict[str, object]]:
+    theirs: dict[str, float] = {}
+    with tempfile.TemporaryDirectory(prefix="kraft-bench-", dir=directory) as folder:
+        with kafka_servers.kraft(Path(folder), nodes=1) as server:
+            ours = measure_consumer_protocol(server, members=members)
+        try:
+            if not alone:
+                with kafka_servers.kafka(Path(folder), nodes=1) as server:
+                    theirs = measure_consumer_protocol(server, members=members)
+        except AbsentError as absent:
+            print(f"Kafka is absent. Get it {absent}", file=sys.stderr)
+    ours |= measure_longest_turn(directory, members=members)
+    rows = {
+        "given up": ("100 members, 300 partitions: given up by others when one leaves", 0),
+        "after their heartbeat s": ("a new member has its share, s after the others' next heartbeat", 1.5),
+        "after joining s": ("the same, s after it has joined", None),
+        "idle": (f"{members:,} members that send heartbeats, % of a core", 5),
+        "callback": (f"{LARGE_PARTITIONS:,} partitions for {members:,} members: longest callback, ms", 100),
+        "turn": ("the same, longest turn with all heartbeats that have come meanwhile, ms", 100),
+    }
+    return [
+        {
+            "": text,
+            "Kraft": ours[key],
+            "Kafka": theirs.get(key),
+            "bound": None if most is None else bound(ours[key], at_most=most),
+        }
+        for key, (text, most) in rows.items()
+    ]
+
+
+def measure_classic(chosen: argparse.Namespace) -> None:
     with cluster(directory=chosen.directory, settings=SETTINGS) as made:
         (node,) = made.nodes
         prepare(node)
@@ -275,6 +335,20 @@ def main() -> None:
         rows = measure_generations(node, 10, session_s=6.0, heartbeat_s=0.3)
         rows += measure_generations(node, chosen.members, session_s=10.0, heartbeat_s=1.0)
         show("From the cause until all members have an assignment", rows, as_json=chosen.json)
+
+
+def main() -> None:
+    options = parser(__doc__ or "")
+    options.add_argument("--seconds", type=float, default=3.0, help="of each kind of request (default: 3)")
+    options.add_argument("--members", type=int, default=1000, help="of the large group (default: 1000)")
+    options.add_argument("--only", choices=("classic", "consumer"), help="one protocol of groups")
+    options.add_argument("--alone", action="store_true", help="without Kafka")
+    chosen = options.parse_args()
+    if chosen.only != "consumer":
+        measure_classic(chosen)
+    if chosen.only != "classic":
+        rows = compare_consumer_protocol(chosen.directory, members=chosen.members, alone=chosen.alone)
+        show("Groups of KIP-848", rows, as_json=chosen.json)
 
 
 if __name__ == "__main__":

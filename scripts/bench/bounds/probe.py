@@ -4,6 +4,7 @@ It keeps its figures as doubles in the file `probe` of its directory, which the 
 it return its free memory to the kernel.
 """
 
+import asyncio
 import ctypes
 import gc
 import mmap
@@ -19,10 +20,11 @@ from kraft_bundle.launcher import put_packages_first
 from kraft_bundle.server import main
 
 CAP_BYTES: Final = 1 << 30
-TURN, WITHOUT_COLLECTOR, WHOLE_COLLECTION, WAITS_SINCE = range(4)
+TURN, WITHOUT_COLLECTOR, WHOLE_COLLECTION, WAITS_SINCE, CALLBACK = range(5)
 """The longest turn; the longest without the garbage collector's time; the longest collection of frozen objects, which a
-timer begins and which counts for no turn; since when the loop has had nothing to do, or 0."""
-FIGURES_BYTES: Final = 4 * 8
+timer begins and which counts for no turn; since when the loop has had nothing to do, or 0; the longest callback, which
+is measured only if the file has a negative number there at the start."""
+FIGURES_BYTES: Final = 5 * 8
 
 
 def measure(figures: "memoryview[float]") -> None:
@@ -59,6 +61,14 @@ def measure(figures: "memoryview[float]") -> None:
         figures[WHOLE_COLLECTION] = max(figures[WHOLE_COLLECTION], thread_time() - before_s)
         began_s, collector_s = began_s + thread_time() - before_s, 0.0
 
+    def measured_run(handle: asyncio.Handle) -> None:
+        before_s = thread_time() - began_s
+        run(handle)
+        figures[CALLBACK] = max(figures[CALLBACK], thread_time() - began_s - before_s)
+
+    if figures[CALLBACK] < 0:
+        run = asyncio.Handle._run  # noqa: SLF001 - asyncio has no hook
+        setattr(asyncio.Handle, "_run", measured_run)  # noqa: B010 - mypy forbids the assignment
     garbage_collection.collect_all = measured_collect_all
     gc.callbacks.append(on_collection)
     setattr(selectors.DefaultSelector, "select", measured_select)  # noqa: B010 - mypy forbids the assignment
