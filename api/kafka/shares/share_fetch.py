@@ -111,7 +111,7 @@ class _ShareFetch:
         request, session, context = self._request, self._session, self._caller.listener.context
         if request.share_session_epoch == CLOSE_EPOCH:
             context.share_sessions.close(session)
-        elif request.max_records > 0 and not request.is_renew_ack:
+        elif request.max_records > 0 and request.max_bytes > 0 and not request.is_renew_ack:
             self._find_queues()
         session.fetches[self] = None
         wait_ms = 0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max)

@@ -155,6 +155,7 @@ async def test_a_member_gets_no_more_of_a_large_batch_than_it_asks_for(node):
     await node.cluster.running_nodes[0].replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
     one, other = await join(queue, "one"), await join(queue, "other")
     assert dict.fromkeys(range(10), 1) == await one.fetch(count=10)
+    assert {} == await other.fetch(max_bytes=0)
     assert {10: 1, 11: 1} == await other.fetch(max_bytes=300)
     assert {1: 2, 4: 2, 5: 2, 12: 1} == await one.fetch(
         (0, 3, ACCEPT, RELEASE, REJECT, ACCEPT), (4, 5, RELEASE), count=4
