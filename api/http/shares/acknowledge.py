@@ -119,13 +119,17 @@ async def _read(
     receipts, settlements, pace = [], [], Pace()
     for verdict, listed in zip(Verdict, unique, strict=True):
         offsets: dict[str, list[int]] = {}
+        prefix, offset, lock, own = "", 0, None, list[int]()
         for receipt in listed:
-            prefix, offset = split_receipt(receipt)
-            if prefix not in locks:
-                locks[prefix] = read_lock(group_id, prefix)
-                await pace.pause_if_due()
-            receipts.append((receipt, locks[prefix], offset))
-            offsets.setdefault(prefix, []).append(offset)
+            offset += 1
+            if receipt != f"{prefix}{offset}":  # most follow the one before
+                prefix, offset = split_receipt(receipt)
+                if prefix not in locks:
+                    locks[prefix] = read_lock(group_id, prefix)
+                    await pace.pause_if_due()
+                lock, own = locks[prefix], offsets.setdefault(prefix, [])
+            receipts.append((receipt, lock, offset))
+            own.append(offset)
         for prefix, own in offsets.items():
             if (lock := locks[prefix]) is not None:
                 settlements += [Settlement(*lock, verdict.value, first, end) for first, end in _spans(own)]
