@@ -141,6 +141,15 @@ async def test_a_topic_named_like_all_topics_shows_only_its_own_settings(tab, cl
 
 
 @pytest.mark.long
+async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
+    create(cluster, "mails")
+    write(cluster, "mails", 5)
+    wanted = {"topics": ["mails"], "max_records": 2, "lock_ms": 600_000, "timeout": 20_000}
+    ask(cluster, "POST", "/share-groups/senders/records:acquire", wanted)
+    await tab.goto(address(cluster, "/console/groups?group=senders"))
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+
+
 async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab, cluster):
     """`consumer-groups/./offsets` would be the group `offsets`."""
     await tab.goto(address(cluster, "/console/groups?group=."))

@@ -41,7 +41,7 @@ function queueTiles(queue) {
 
 export function openGroup(root, route, group) {
   const problem = element("div");
-  const figures = element("div");
+  const figures = element("div", { class: "pane" });
   const members = element("div");
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
   const looks = []; // {at, total, lags} where lags are by topic and partition
