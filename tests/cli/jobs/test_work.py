@@ -13,7 +13,8 @@ import pytest_asyncio
 
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
-from tests.broker.nodes import FAST
+from tests.faults.harness import Cluster
+from tests.faults.rolling_restarts import ask
 from tests.waiting import until
 from wire.record_batch import build_batch
 
@@ -27,12 +28,15 @@ async def nodes(tmp_path_factory):
         yield api
 
 
+def worker(queue, *more):
+    return work(queue.name, f"127.0.0.1:{queue.api.cluster.nodes[0].http.port}", *more)
+
+
 @contextlib.asynccontextmanager
-async def worker(queue, folder, script, *options):
-    servers = ",".join(f"127.0.0.1:{one.http.port}" for one in queue.api.cluster.nodes)
+async def work(name, servers, folder, script, *options):
     process = await asyncio.create_subprocess_exec(
         Path(sys.executable).with_name("kraft"),
-        *("work", queue.name, "-g", queue.name, "-b", servers, *options, "--", "sh", "-c", script),
+        *("work", name, "-g", name, "-b", servers, *options, "--", "sh", "-c", script),
         cwd=folder,
         env={name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")},
         stderr=asyncio.subprocess.PIPE,
@@ -46,7 +50,7 @@ async def worker(queue, folder, script, *options):
 
 
 async def ended(process, code=0):
-    errors = (await process.communicate())[1].decode()
+    errors = (await asyncio.wait_for(process.communicate(), 60))[1].decode()
     assert code == process.returncode, errors
     return errors
 
@@ -121,15 +125,20 @@ async def test_a_job_that_kills_its_worker_ends_alone_in_the_dead_letters(nodes,
 
 @pytest.mark.long
 async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tmp_path):
-    async with group_cluster(tmp_path, settings=[*FAST, "default.replication.factor=3"]) as api:
-        queue = await HttpQueue(api).create("long", replicas=3, share_record_lock_duration_ms=6000)
-        async with worker(queue, tmp_path, HOLD, "-j", "2", "--drain") as process:
+    """With real processes, which keep their ports."""
+    with contextlib.closing(Cluster(tmp_path / "cluster", 3)) as cluster:
+        cluster.kraft("topic", "create", "t", "-p", "1")
+        cluster.kraft("group", "config", "t", "-c", "share.record.lock.duration.ms=6000")
+        ask(cluster[1], "POST", "/topics/t/records", {"value": {"type": "STRING", "data": "long"}})
+        async with work("t", cluster.servers, tmp_path, HOLD, "-j", "2", "--drain") as process:
             await until(lambda: lines(tmp_path / "pids"))
-            for number in 1, 2, 3:
-                await api.cluster.members[number].stop()
-                await asyncio.sleep(3)
-                await api.cluster.start_node(number)
-                await until(lambda: all(one.is_ready and one.node.health().healthy for one in api.cluster.nodes))
+            for node in cluster.nodes.values():
+                node.signal(signal.SIGTERM)
+                await until(lambda node=node: not node.is_running())
+                await asyncio.sleep(2)  # sleeps: together longer than the lock
+                node.start()
+                cluster.wait_ready()
+                cluster.wait_well("t", 1)
             (tmp_path / "go").touch()
             await ended(process)
-        assert (1, ["long"]) == (len(lines(tmp_path / "pids")), lines(tmp_path / "done"))
+    assert (1, ["long"]) == (len(lines(tmp_path / "pids")), lines(tmp_path / "done"))
