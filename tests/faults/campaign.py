@@ -40,6 +40,7 @@ from tests.faults.namespaces import NoNamespacesError
 from tests.faults.network_choice import Choice
 from tests.faults.operator import rounds as operator_rounds
 from tests.faults.own_namespace import bring_loopback_up
+from tests.faults.queue_workers import QueueWorkers
 from tests.faults.replicated_workload import ReplicatedWorkload
 from tests.faults.store import make_switchable
 from tests.faults.tally import ALL, Cycle, Tally, transaction_table
@@ -115,10 +116,12 @@ class Campaign:
         workload.start(producers=2, pollers=1)
         workload.start_replicated(idempotent=2, kafka=1, consumers=1)
         transactions.start()
+        workers = QueueWorkers(self.field.nodes, topic, chance)
         cycles: list[Cycle] = []
         judgement = Judgement()
         try:
             with judgement.attempt():
+                workers.start()
                 transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
                     self._cycle(topic, workload, transactions, cycles)
@@ -129,21 +132,25 @@ class Campaign:
                         mend()
             judge_transactions(judgement, self.field.cluster, transactions)
             judge(judgement, self.field.cluster, topic, PARTITIONS, workload)
+            if judgement.is_judged:
+                with judgement.attempt():
+                    judgement.violations += workers.judge(workload.history)
         except BaseException:  # interrupted: do not wait for clients that wait for nodes
             workload.abandon()
             transactions.abandon()
             raise
         finally:
+            workers.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
             self.counts["acknowledged without an offset"] += workload.placeless
             save(workload.history, self.directory / f"{topic}.jsonl")
             transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
-            self.counts += transactions.context.counts
+            self.counts += transactions.context.counts + workers.counts
         judgement.raise_first()
         self.endings += count_endings(transactions.history)
         if not self.found:
-            for name in (topic, transactions.topic):
+            for name in (topic, transactions.topic, workers.dead_letters):
                 delete(self.field, name)
             (self.directory / f"{topic}.jsonl").unlink()  # that of the transactions is small
 

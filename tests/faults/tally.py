@@ -21,8 +21,9 @@ QUIET_SHARE_MIN = 0.5
 ANSWERED_S = 10.0
 """A request without an outcome after this time was not answered within its timeout."""
 LOST = {"lost-write", "acked-not-on-replica", "lost-read", "offset-gap", "torn-send", "lost-topic", "lost-beginning"}
+LOST |= {"lost-job"}
 LOST |= {"lost-commit", "torn-transaction", "never-processed", "offset-without-records", "records-without-offset"}
-DUPLICATED = {"duplicate", "processed-twice"}
+DUPLICATED = {"duplicate", "processed-twice", "job-after-its-end"}
 ALL = "all"
 HEAD = ("fault", "cycles", "acked", "failed", "unknown", "lost", "duplicated", "diverged", "silent", "healed in")
 

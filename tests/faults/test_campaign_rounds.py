@@ -3,10 +3,12 @@
 import contextlib
 import random
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -78,7 +80,7 @@ class Clients:
 class Transactions:
     """A transactional workload that does nothing."""
 
-    partitions, history, context = 1, (), SimpleNamespace(counts={})
+    partitions, history, context = 1, (), SimpleNamespace(counts=Counter())
 
     def __init__(self, _: object, source: str, __: object) -> None:
         self.topic = f"{source}-transactions"
@@ -96,6 +98,7 @@ def field(monkeypatch: pytest.MonkeyPatch) -> Field:
 
     monkeypatch.setattr(campaigning, "ReplicatedWorkload", type("Bound", (Clients,), {"field": field}))
     monkeypatch.setattr(campaigning, "TransactionWorkload", Transactions)
+    monkeypatch.setattr(campaigning, "QueueWorkers", lambda *_: Mock(counts=Counter(), judge=lambda _: []))
     for step in ("create", "delete", "judge_transactions", "wait_until_healed"):
         monkeypatch.setattr(campaigning, step, lambda *_, **__: None)
     monkeypatch.setattr(campaigning, "judge", judge)
