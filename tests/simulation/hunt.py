@@ -8,6 +8,7 @@ from tests.simulation.backups import mutants as backup_mutants
 from tests.simulation.groups import mutants as group_mutants
 from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
+from tests.simulation.queues import mutants as queue_mutants
 from tests.simulation.run import Finding, run
 from tests.simulation.tiering import mutants as tiering_mutants
 from tests.simulation.transactions import mutants as transaction_mutants
@@ -19,6 +20,7 @@ MUTANTS = [
     *tiering_mutants.MUTANTS,
     *transaction_mutants.MUTANTS,
     *group_mutants.MUTANTS,
+    *queue_mutants.MUTANTS,
 ]
 
 

@@ -12,6 +12,7 @@ from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
+from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.tiering.course import TieredCourse, TieredTransactionsCourse
 from tests.simulation.tiering.faults import TieredNemesis, TieredTransactionNemesis
@@ -27,6 +28,7 @@ ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
 BACKUPS: Final = "backups"
 MIRRORS: Final = "mirrors"
+QUEUES: Final = "queues"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
@@ -49,6 +51,7 @@ KINDS: Final = {
     OPERATOR: Kind(OperatorCourse, Mistakes, ((3, 3), (4, 3), (3, 3), (3, 1), (3, 3), (2, 1), (1, 1)), OperatedCluster),
     MIRRORS: Kind(MirrorCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
+    QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},

@@ -18,14 +18,14 @@ OFFSETS_MAX: Final = 1 << 20
 NOT_KNOWN: Final[Record] = (-1, -1)
 """A record hidden by damage."""
 BROKERS_VALUE_MAX: Final = -2
-"""Markers and the records of coordinators have a digest of their batch as their value, at most this."""
+"""Markers, dead letters and the records of coordinators have a digest of their batch as their value, at most this."""
 
 
 @lru_cache(maxsize=4096)
 def _values(batch: bytes) -> tuple[int, ...]:
     (one,) = iterate_batches(batch)
     records = one.records()
-    if records[0].key is not None:  # clients send no keys
+    if records[0].key is not None or records[0].headers:  # clients send neither
         return (BROKERS_VALUE_MAX - zlib.crc32(batch),) * one.record_count
     return tuple(int(record.value or b"-1") for record in records)
 

@@ -24,6 +24,7 @@ from tests.simulation.kinds import (
     MIRRORS,
     ONE_FAILURE,
     OPERATOR,
+    QUEUES,
     REPLICATION,
     TIERED_TRANSACTIONS,
     TIERING,
@@ -55,6 +56,8 @@ QUICKLY_FOUND = (
     "a_successor_does_not_fence", "pending_offsets_visible", "partitions_move_unconfirmed",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
+    "jobs_of_open_transactions", "former_locks_count", "locked_jobs_lost_after_failover",
+    "delays_forgotten_after_failover",
     "delete_before_commit", "no_producer_snapshot", "objects_without_aborts", "upload_to_the_high_watermark",
     "aborts_outlast_their_markers", "later_aborts_are_not_copied",
     "mirrors_are_writable", "mirrors_copy_aborted_records", "mirrors_keep_producers",
@@ -73,6 +76,8 @@ FOUND_IN_SECONDS = (
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 20,
     "present_epochs_commit_anything": 4,
+    "failed_copies_count": 4,
+    "former_receipts_count": 6,
     "no_broker_epoch_check_at_a_join": 25,
     "no_leader_epoch_check_on_a_fetch": 4,
     "recovery_cuts_though_intact_batches_follow": 9,
@@ -183,6 +188,21 @@ def test_m1_to_m3_a_mirror_has_exactly_the_committed_records_whatever_fails(seed
     assert counts["mirrors killed"] >= len(seeds)
 
 
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(1),
+        pytest.param(range(1, 12), marks=[pytest.mark.long, pytest.mark.ci]),
+        pytest.param(range(12, 100), marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_every_job_ends_once_whatever_fails(seeds: range) -> None:
+    counts = sum((checked(seed, QUEUES).transactions for seed in seeds), Counter[str]())
+    assert counts["accepts"] >= 10 * len(seeds)
+
+
 def test_transactions_are_read_from_a_store_that_fails() -> None:
     assert checked(0, TIERED_TRANSACTIONS).transactions["committed"]
 
@@ -272,7 +292,7 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STGRML".index(promise[0]), int(promise[1:])
+    return "STGRMQL".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,99 @@
+"""Bugs of share groups, put into real nodes one at a time."""
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+from unittest.mock import patch
+
+from msgspec import structs
+
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.state import RecordState, Verdict
+from broker.shares import queue
+from broker.shares.job_log import JobLog
+from broker.shares.partition import SharePartition
+from broker.shares.state_writer import StateWriter
+from tests.simulation.kinds import QUEUES
+from tests.simulation.mutant import Mutants
+from wire.errors import RefusedError
+
+MUTANTS = Mutants()
+mutant = MUTANTS.add
+
+
+@contextlib.contextmanager
+def _storing(change: Any) -> Iterator[None]:
+    """Store the ranges that `change` makes of the true ones."""
+    stored = SharePartition.stored
+
+    def wrongly(core: SharePartition, *args: Any, **kwargs: Any) -> Any:
+        state = stored(core, *args, **kwargs)
+        return structs.replace(state, ranges=change(state.ranges))
+
+    with patch.object(SharePartition, "stored", wrongly):
+        yield
+
+
+@mutant("a verdict is answered before the state with it is stored", "Q1", "Q3", "Q5", kind=QUEUES)
+def verdicts_before_the_commit() -> Iterator[None]:
+    def call_at_once(writer: StateWriter, callback: Any) -> None:
+        writer._loop.call_soon(callback)
+
+    with (
+        patch.object(StateWriter, "call_when_saved", call_at_once),
+        patch.object(queue.Queue, "is_saved", lambda *_: True),
+    ):
+        yield
+
+
+@mutant("a record is finished although its copy to the dead letters has failed", "Q2", kind=QUEUES)
+def failed_copies_count() -> Iterator[None]:
+    send = queue.send_letters
+
+    async def send_once(*args: Any) -> None:
+        with contextlib.suppress(RefusedError, OutcomeUnknownError):
+            await send(*args)
+
+    with patch.object(queue, "send_letters", send_once):
+        yield
+
+
+@mutant("a new leader takes the records that were given out for finished", "Q2", kind=QUEUES)
+def locked_jobs_lost_after_failover() -> Iterator[None]:
+    with _storing(lambda ranges: [one for one in ranges if one.state != RecordState.AVAILABLE]):
+        yield
+
+
+@mutant("an accept with the receipt of a former lock ends the present one", "Q3", kind=QUEUES)
+def former_receipts_count() -> Iterator[None]:
+    settle = SharePartition.settle_by_lock
+
+    def settle_any(core: SharePartition, span: Any, lock_id: Any, verdict: Verdict, *more: Any) -> Any:
+        for run in core._runs:
+            if run.first <= span[0] < run.end and run.lock is not None and verdict is Verdict.ACCEPT:
+                lock_id = run.lock[:2]
+        return settle(core, span, lock_id, verdict, *more)
+
+    with patch.object(SharePartition, "settle_by_lock", settle_any):
+        yield
+
+
+@mutant("a member's verdict succeeds after its lock has ended", "Q1", "Q3", "Q5", kind=QUEUES)
+def former_locks_count() -> Iterator[None]:
+    with patch.object(SharePartition, "is_held_by", lambda *_: True):
+        yield
+
+
+@mutant("a share group reads aborted and open transactions", "Q4", kind=QUEUES)
+def jobs_of_open_transactions() -> Iterator[None]:
+    with patch.object(JobLog, "set_isolation", lambda *_, **__: None):
+        yield
+
+
+@mutant("a new leader forgets delays", "Q5", kind=QUEUES)
+def delays_forgotten_after_failover() -> Iterator[None]:
+    def without_delay(one: Any) -> Any:
+        return structs.replace(one, wait_ms=0) if one.state == RecordState.DELAYED else one
+
+    with _storing(lambda ranges: list(map(without_delay, ranges))):
+        yield
