@@ -36,6 +36,8 @@ class Side:
     server: Server
     run: Callable[[float], Measured]
     """Runs the load for so many seconds."""
+    prepare: Callable[[], None] | None = None
+    """Runs before each load, and is not measured."""
     syncs: bool = False
     """Whether records are on disk (`fdatasync`, `fsync`) before they are acknowledged."""
 
@@ -91,6 +93,9 @@ def _jit_share(taken: Sequence[_Taken]) -> float:
 
 def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
     server = side.server
+    if side.prepare is not None:
+        side.prepare()
+        time.sleep(SETTLE_S)
     before_s, jit_before_s = server.cpu_seconds(), server.exact_cpu_seconds(named=JIT_THREADS)
     measured = side.run(seconds)
     time.sleep(settle_s)

@@ -64,7 +64,7 @@ def produce(
     topic_id = Leaders(("127.0.0.1", server.port), topic).topic_id
     request = _encoded(ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
     with connect(server.port) as connection:
-        first, answer = _ask(connection, ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
+        first, answer = ask(connection, ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
         check(answer)
         count = EqualFrames(first, PRODUCE_PLACES)
         done = pump(connection, request, count, in_flight=in_flight, seconds=seconds, requests_max=most)
@@ -77,7 +77,7 @@ def fetch(server: Server, topic: str, *, seconds: float) -> Work:
     wanted = FetchTopic("", topic_id, [FetchPartition(0, fetch_offset=0, partition_max_bytes=1 << 20)])
     request = FetchRequest(max_bytes=1 << 20, min_bytes=1, max_wait_ms=500, topics=[wanted])
     with connect(server.port) as connection:
-        first, answer = _ask(connection, ApiKey.FETCH, FETCH_VERSION, request)
+        first, answer = ask(connection, ApiKey.FETCH, FETCH_VERSION, request)
         assert isinstance(answer, FetchResponse), answer
         records = answer.responses[0].partitions[0].records
         count = EqualFrames(first, FETCH_PLACES)
@@ -102,7 +102,7 @@ def _encoded(api: ApiKey, version: int, request: WireMessage) -> bytes:
     return b"".join(ClientConnection("bench").send(api, version, request)[1])
 
 
-def _ask(connection: socket.socket, api: ApiKey, version: int, request: WireMessage) -> tuple[bytes, WireMessage]:
+def ask(connection: socket.socket, api: ApiKey, version: int, request: WireMessage) -> tuple[bytes, WireMessage]:
     """The bytes of the answer, and the answer."""
     wire = ClientConnection("bench")
     connection.sendall(b"".join(wire.send(api, version, request)[1]))

@@ -33,7 +33,8 @@ def kraft(folder: Path, *, nodes: int) -> Iterator[Server]:
     settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
     with cluster(nodes, directory=str(folder), settings=settings) as made:
         pids = [node.pid for node in made.nodes]
-        yield Server(name="Kraft", version="", pids=pids, port=kafka_port(made.nodes[0].directory))
+        first = made.nodes[0]
+        yield Server(name="Kraft", version="", pids=pids, port=kafka_port(first.directory), other_port=first.port)
 
 
 def kraft_start_s(folder: Path) -> float:
@@ -98,6 +99,8 @@ def _write_settings(folder: Path, node_id: int, *, ports: Sequence[int], voters:
         "offsets.topic.replication.factor": min(3, nodes),
         "transaction.state.log.replication.factor": min(3, nodes),
         "transaction.state.log.min.isr": 2 if nodes >= 3 else 1,
+        "share.coordinator.state.topic.replication.factor": min(3, nodes),
+        "share.coordinator.state.topic.min.isr": 2 if nodes >= 3 else 1,
         "min.insync.replicas": 2 if nodes >= 3 else 1,
     }
     text = "".join(f"{key}={value}\n" for key, value in settings.items())

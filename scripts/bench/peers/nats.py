@@ -44,6 +44,15 @@ def create_stream(server: Server, name: str) -> str:
     return name
 
 
+def create_work_queue(server: Server, name: str, *, pending_max: int) -> None:
+    """A stream that deletes what its consumer `workers` has acknowledged."""
+    stream = {"name": name, "subjects": [name], "storage": "file", "retention": "workqueue"}
+    consumer = {"durable_name": "workers", "ack_policy": "explicit", "max_ack_pending": pending_max}
+    with _open(server) as connection:
+        _ask(connection, f"$JS.API.STREAM.CREATE.{name}", stream)
+        _ask(connection, f"$JS.API.CONSUMER.CREATE.{name}.workers", {"stream_name": name, "config": consumer})
+
+
 def publish(server: Server, stream: str, value_bytes: int, *, seconds: float, most: int = 1 << 62) -> Work:
     """Publish messages, each acknowledged by the stream."""
     value = os.urandom(value_bytes // 2).hex()

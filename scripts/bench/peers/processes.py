@@ -32,6 +32,8 @@ class Server:
     pids: Sequence[int]
     port: int
     """That of the first node for clients."""
+    other_port: int = 0
+    """For Kraft that of HTTP, for RabbitMQ that of AMQP."""
 
     def cpu_seconds(self) -> float:
         """User and system time of all processes, with that of their ended children."""

@@ -57,7 +57,9 @@ def rabbitmq(folder: Path) -> Iterator[Server]:
         wait_for_port(names_port, registry, folder)
         with running([program], folder, environment) as process:
             wait_for_port(port, process, folder)
-            yield Server(name="RabbitMQ", version=_version(program), pids=[process.pid], port=port)
+            yield Server(
+                name="RabbitMQ", version=_version(program), pids=[process.pid], port=port, other_port=amqp_port
+            )
 
 
 def _version(program: str) -> str:

@@ -3,11 +3,12 @@
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, nats, rabbitmq, redis
+from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, nats, queue_loads, rabbitmq, redis
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import NEVER, batch_of, create_topic
 from scripts.bench.peers.processes import AbsentError, Server
@@ -181,6 +182,24 @@ def reads(servers: Servers) -> Row:
     return Row(title="read records of 1 KiB, 1 MiB a request", unit="/s", sides=sides, is_write=False)
 
 
+def _queue_side(queue: queue_loads.JobQueue) -> Side:
+    return Side(server=queue.server, run=_per_s(queue.work), prepare=queue.fill, syncs=queue.server.name != "NATS")
+
+
+def jobs(servers: Servers) -> Row:
+    queues: list[queue_loads.JobQueue] = [queue_loads.ShareQueue(one, "jobs") for one in servers.kafka_protocol()]
+    queues += map(queue_loads.RabbitQueue, servers.others("RabbitMQ"))
+    queues += map(queue_loads.NatsQueue, servers.others("NATS"))
+    return Row(title="jobs of 100 bytes, 20 workers that hold 50 each", unit="/s", sides=[*map(_queue_side, queues)])
+
+
+def http_jobs(servers: Servers) -> Row:
+    kraft = servers.kafka_protocol()[0]
+    other = queue_loads.ShareQueue(replace(kraft, version="with Kafka's protocol"), "other-jobs")
+    sides = [_queue_side(queue_loads.HttpQueue(kraft, "http-jobs")), _queue_side(other)]
+    return Row(title="the same over HTTP", unit="/s", sides=sides)
+
+
 def idle(servers: Servers) -> Row:
     """The share of a core that a server needs while no client is connected."""
 
@@ -246,6 +265,8 @@ ONE_NODE: Final = {
     "library-reads": library_reads,
     "writes": writes,
     "reads": reads,
+    "jobs": jobs,
+    "http-jobs": http_jobs,
 }
 THREE_NODES: Final[Mapping[str, Callable[[Servers], Row]]] = {
     "replicated-16k": partial(replicated, batch_kib=16),

@@ -1,0 +1,267 @@
+"""Workers of a queue: 20 connections, each of which takes up to 50 jobs of 100 bytes, accepts them, and takes more."""
+
+import asyncio
+import json
+import os
+import struct
+import time
+import uuid
+from abc import ABC, abstractmethod
+from typing import Any, Final
+
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin._config import AlterConfigOpType, ConfigEntry, ConfigResource
+
+from scripts.bench.kafka_producer import Leaders
+from scripts.bench.peers import kafka_loads, nats
+from scripts.bench.peers.processes import Server
+from scripts.bench.peers.pump import Work, connect, fail
+from wire.connection import ClientConnection
+from wire.messages import ApiKey
+from wire.messages.find_coordinator import FindCoordinatorRequest
+from wire.messages.share_acknowledge import AcknowledgementBatch, AcknowledgePartition, AcknowledgeTopic
+from wire.messages.share_fetch import ShareFetchRequest
+from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from wire.record_batch import build_batch
+
+WORKERS: Final = 20
+HELD: Final = 50
+VALUE_BYTES: Final = 100
+ACCEPT: Final = 1
+START_S_MAX: Final = 120
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+def _value() -> bytes:
+    """Text, as for NATS."""
+    return os.urandom(VALUE_BYTES // 2).hex().encode()
+
+
+class JobQueue(ABC):
+    """A round ends before the jobs do, so no worker waits."""
+
+    backlog = 200_000
+
+    def __init__(self, server: Server, port: int) -> None:
+        self.server = server
+        self._port = port
+        self._left = 0
+        self._end_s = 0.0
+
+    def fill(self) -> None:
+        """Bring the waiting jobs up to `backlog`."""
+        if (count := (self.backlog - self._left) // HELD * HELD) > 0:
+            self._add(count)
+            self._left += count
+
+    def work(self, *, seconds: float) -> Work:
+        """Returns the jobs that were accepted."""
+        before, began_s = self._left, time.perf_counter()
+        self._end_s = began_s + seconds
+        asyncio.run(self._run_workers())
+        return Work(before - self._left, time.perf_counter() - began_s)
+
+    async def _run_workers(self) -> None:
+        async def run() -> None:
+            reader, writer = await asyncio.open_connection("127.0.0.1", self._port, limit=1 << 20)
+            await self._work(reader, writer)
+            writer.close()
+            await writer.wait_closed()
+
+        async with asyncio.timeout(self._end_s - time.perf_counter() + START_S_MAX):
+            await asyncio.gather(*(run() for _ in range(WORKERS)))
+
+    def _goes_on(self) -> bool:
+        return self._left > 2 * WORKERS * HELD and time.perf_counter() < self._end_s
+
+    @abstractmethod
+    def _add(self, count: int) -> None: ...
+
+    @abstractmethod
+    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None: ...
+
+
+class ShareQueue(JobQueue):
+    """A share group of Kraft or Kafka on one partition, whose batches have as many records as a worker takes."""
+
+    def __init__(self, server: Server, name: str) -> None:
+        super().__init__(server, server.port)
+        self.name = kafka_loads.create_topic(server, name, retention_bytes=-1)
+        self._topic_id = Leaders(("127.0.0.1", server.port), name).topic_id
+        self._configure(ConfigResource.Type.GROUP, name, "share.auto.offset.reset", "earliest")
+        self._join()
+        if server.name == "Kafka":
+            self._configure(ConfigResource.Type.TOPIC, "__share_group_state", "flush.messages", "1")
+
+    def _configure(self, kind: Any, name: str, key: str, value: str) -> None:
+        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.server.port}"})
+        entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+        for answer in admin.incremental_alter_configs(
+            [ConfigResource(kind, name, incremental_configs=[entry])]
+        ).values():
+            answer.result(timeout=30)
+
+    def _join(self) -> None:
+        """One member gets the partition; neither server asks whether the others are members."""
+        epoch, deadline_s = 0, time.monotonic() + START_S_MAX
+        with connect(self.server.port) as connection:
+            while time.monotonic() < deadline_s:
+                kafka_loads.ask(connection, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest(self.name))
+                request = ShareGroupHeartbeatRequest(self.name, "A" * 22, epoch, None, [self.name])
+                answer: Any = kafka_loads.ask(connection, ApiKey.SHARE_GROUP_HEARTBEAT, 1, request)[1]
+                if answer.assignment is not None and answer.assignment.topic_partitions:
+                    return
+                epoch = 0 if answer.error_code else answer.member_epoch
+                time.sleep(0.2)
+        fail(f"{self.server.name} assigns no partition to a share group")
+
+    def _add(self, count: int) -> None:
+        batch = bytes(build_batch([(None, _value(), (), time.time_ns() // 1_000_000) for _ in range(HELD)]))
+        kafka_loads.produce(
+            self.server, self.name, batch, records=HELD, acks=-1, in_flight=50, seconds=600, most=count // HELD
+        )
+
+    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """As Kafka's clients do, it sends its acknowledgements with the next fetch."""
+        wire, epoch, held = ClientConnection("bench"), 0, list[AcknowledgementBatch]()
+        member_id = uuid.uuid4().hex[:21] + "A"
+        while epoch >= 0:
+            epoch = epoch if not epoch or self._goes_on() else -1
+            named = [AcknowledgeTopic(self._topic_id, [AcknowledgePartition(0, held)])]
+            wanted = 0 if epoch < 0 else HELD
+            request = ShareFetchRequest(self.name, member_id, epoch, 100, 1, 1 << 20, wanted, wanted, topics=named)
+            writer.writelines(wire.send(ApiKey.SHARE_FETCH, 2, request)[1])
+            size = await reader.readexactly(4)
+            answer: Any = next(iter(wire.receive(size + await reader.readexactly(int.from_bytes(size)))))[1]
+            parts = [one for topic in answer.responses for one in topic.partitions]
+            if answer.error_code or any(one.error_code or one.acknowledge_error_code for one in parts):
+                fail(f"{self.server.name} answered {answer}")
+            self._left -= sum(one.last_offset - one.first_offset + 1 for one in held)
+            spans = (span for one in parts for span in one.acquired_records)
+            held = [AcknowledgementBatch(one.first_offset, one.last_offset, [ACCEPT]) for one in spans]
+            epoch += epoch >= 0
+
+
+class HttpQueue(ShareQueue):
+    backlog = 100_000
+
+    def __init__(self, server: Server, name: str) -> None:
+        super().__init__(server, name)
+        self._port = server.other_port
+
+    async def post(self, streams: Streams, action: str, document: object) -> Any:
+        reader, writer = streams
+        body = json.dumps(document).encode()
+        head = f"POST /v3/clusters/-/share-groups/{self.name}/records:{action} HTTP/1.1\r\nHost: localhost\r\n"
+        writer.write(f"{head}Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        answer = await reader.readuntil(b"\r\n\r\n")
+        content = await reader.readexactly(int(answer.lower().partition(b"content-length:")[2].split()[0]))
+        if not answer.startswith(b"HTTP/1.1 20") or (found := json.loads(content)).get("failures"):
+            fail(f"Kraft answered {content[:300]!r}")
+        return found
+
+    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while self._goes_on():
+            wanted = {"topics": [self.name], "max_records": HELD, "timeout": 100}
+            receipts = [one["receipt"] for one in (await self.post((reader, writer), "acquire", wanted))["records"]]
+            await self.post((reader, writer), "acknowledge", {"accept": receipts})
+            self._left -= len(receipts)
+
+
+class NatsQueue(JobQueue):
+    """A stream with the retention of a work queue, and a pull consumer. NATS syncs its files every two minutes."""
+
+    backlog = 100_000
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server, server.port)
+        nats.create_work_queue(server, "jobs", pending_max=2 * WORKERS * HELD)
+
+    def _add(self, count: int) -> None:
+        nats.publish(self.server, "jobs", VALUE_BYTES, seconds=600, most=count)
+
+    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        inbox, wanted = f"_INBOX.{uuid.uuid4().hex}", json.dumps({"batch": HELD})
+        writer.write(f'CONNECT {{"verbose":false}}\r\nSUB {inbox} 1\r\n'.encode())
+        while self._goes_on():
+            writer.write(f"PUB $JS.API.CONSUMER.MSG.NEXT.jobs.workers {inbox} {len(wanted)}\r\n{wanted}\r\n".encode())
+            subjects: list[bytes] = []
+            while len(subjects) < HELD:
+                if (line := await reader.readline()).startswith(b"MSG jobs "):
+                    subjects.append(line.split()[3])
+            writer.write(b"".join(b"PUB %b 0\r\n\r\n" % subject for subject in subjects))
+            self._left -= HELD
+        writer.write(b"PING\r\n")
+        await reader.readuntil(b"PONG\r\n")
+
+
+class RabbitQueue(JobQueue):
+    """A quorum queue over AMQP 0-9-1. One frame acknowledges 50 messages; it is synced, but has no answer."""
+
+    backlog = 50_000
+    _NAME: Final = b"\x04jobs"
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server, server.other_port)
+
+    @staticmethod
+    def _frame(kind: int, content: bytes, channel: int = 1) -> bytes:
+        return struct.pack(">BHI", kind, channel, len(content)) + content + b"\xce"
+
+    def _method(self, ids: tuple[int, int], content: bytes = b"") -> bytes:
+        return self._frame(1, struct.pack(">HH", *ids) + content, channel=int(ids[0] != 10))
+
+    @staticmethod
+    async def _receive(reader: asyncio.StreamReader, *ids: int) -> bytes:
+        """The arguments of the next method with these ids."""
+        while True:
+            kind, _, size = struct.unpack(">BHI", await reader.readexactly(7))
+            content = await reader.readexactly(size + 1)
+            if kind == 1 and (found := struct.unpack_from(">HH", content)) == ids:
+                return content[4:]
+            if kind == 1 and found in {(10, 50), (20, 40)}:
+                fail(f"RabbitMQ closed the channel: {content!r}")
+
+    async def _open(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        login, kind = b"\0guest\0guest", b"\x0cx-queue-typeS\0\0\0\x06quorum"
+        steps = (
+            (b"AMQP\0\0\x09\x01", (10, 10)),
+            (self._method((10, 11), b"\0\0\0\0\x05PLAIN" + struct.pack(">I", 12) + login + b"\x05en_US"), (10, 30)),
+            (
+                self._method((10, 31), struct.pack(">HIH", 1, 131072, 0)) + self._method((10, 40), b"\x01/\0\0"),
+                (10, 41),
+            ),
+            (self._method((20, 10), b"\0"), (20, 11)),
+            (self._method((50, 10), b"\0\0" + self._NAME + b"\x02" + struct.pack(">I", len(kind)) + kind), (50, 11)),
+        )
+        for request, ids in steps:
+            writer.write(request)
+            await self._receive(reader, *ids)
+
+    def _add(self, count: int) -> None:
+        async def publish() -> None:
+            reader, writer = await asyncio.open_connection("127.0.0.1", self._port)
+            await self._open(reader, writer)
+            head = self._frame(2, struct.pack(">HHQHB", 60, 0, VALUE_BYTES, 0x1000, 2))
+            message = self._method((60, 40), b"\0\0\0" + self._NAME + b"\0") + head + self._frame(3, _value())
+            writer.write(self._method((85, 10), b"\0") + message * count)
+            while int.from_bytes((await self._receive(reader, 60, 80))[:8]) < count:
+                pass
+            writer.close()
+
+        asyncio.run(publish())
+
+    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await self._open(reader, writer)
+        writer.write(self._method((60, 10), struct.pack(">IHB", 0, HELD, 0)))
+        writer.write(self._method((60, 20), b"\0\0" + self._NAME + b"\x01w\0\0\0\0\0"))
+        goes_on = True
+        while goes_on:
+            tags = [(await self._receive(reader, 60, 60))[2:10] for _ in range(HELD)]
+            if not (goes_on := self._goes_on()):
+                writer.write(self._method((60, 30), b"\x01w\0"))
+                await self._receive(reader, 60, 31)
+            writer.write(self._method((60, 80), tags[-1] + b"\x01"))
+            self._left -= HELD
+        writer.write(self._method((10, 50), b"\0\xc8\0\0\0\0\0"))
+        await self._receive(reader, 10, 51)
