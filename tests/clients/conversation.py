@@ -15,6 +15,8 @@ Every client has a driver (`drivers/`) in its own language with the same calls, 
     state           -> {"assignment": [[topic, partition], ...], "records": those since the last call}
     commit          -> None: the positions of all records that `state` has returned
     leave           -> None
+    work            group, topic, file -> None: this process is a share consumer from now on, and appends lines
+                    "EVENT VALUE PID TIME_MS" to the file, with the events got, done and accepted
     init_transactions  producer, transactional_id, timeout_ms -> None: `producer` names it in the next calls
     begin           producer -> None
     write           producer, topic, records -> None: their partitions and values, in the open transaction

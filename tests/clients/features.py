@@ -32,6 +32,7 @@ FEATURES = {
     "resume": "a group: commit, and resume there",
     "leader killed": "the leader is killed under an idempotent producer",
     "coordinator killed": "the coordinator is killed under a group",
+    "share group": "a share group: a worker is killed, then a leader",
     "transaction commit": "transactions: commit",
     "transaction abort": "transactions: abort",
     "read committed": "transactions: `read_committed`",

@@ -79,7 +79,9 @@ def _npm_install(folder: Path) -> None:
 
 
 def _franz_go() -> list[str]:
-    folder = _installed("franz-go", ["go.mod", "go.sum", "main.go", "transactions.go"], _go_build, needs=("go",))
+    folder = _installed(
+        "franz-go", ["go.mod", "go.sum", "main.go", "transactions.go", "work.go"], _go_build, needs=("go",)
+    )
     return [str(folder / "driver")]
 
 
@@ -93,7 +95,7 @@ def _go_build(folder: Path) -> None:
 
 
 def _java() -> list[str]:
-    folder = _installed("java", ["pom.xml", "Driver.java"], _maven_copy, needs=("java", "javac", "mvn"))
+    folder = _installed("java", ["pom.xml", "Driver.java", "Worker.java"], _maven_copy, needs=("java", "javac", "mvn"))
     return [*JAVA, "-Xmx256m", "-cp", f"{folder / 'lib/*'}:{folder}", "Driver"]
 
 

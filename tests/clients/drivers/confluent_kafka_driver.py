@@ -1,5 +1,7 @@
 """confluent-kafka (librdkafka) as one of the real clients."""
 
+import os
+import threading
 import time
 from typing import Any
 
@@ -45,6 +47,25 @@ class ConfluentDriver(Driver):
             if error is not None:
                 raise KafkaException(error)
         return [[message.partition(), message.offset()] for _, (_, message) in sorted(found.items())]
+
+    def work(self, group: str, topic: str, file: str) -> None:
+        def note(event: str, messages: Any) -> None:
+            for one in messages:
+                os.write(events, f"{event} {one.value().decode()} {os.getpid()} {time.time_ns() // 10**6}\n".encode())
+
+        def run() -> None:
+            consumer = confluent_kafka.ShareConsumer(self.common | {"group.id": group, "max.poll.records": 5})
+            consumer.subscribe([topic])
+            while True:
+                if messages := consumer.poll(timeout=1.0):
+                    note("got", messages)
+                    time.sleep(0.05)  # sleeps: the work
+                    note("done", messages)
+                    if not any(consumer.commit_sync(timeout=10.0).values()):
+                        note("accepted", messages)
+
+        events = os.open(file, os.O_WRONLY | os.O_APPEND)
+        threading.Thread(target=run, daemon=True).start()
 
     def _reader(self, isolation: str = "read_committed") -> Consumer:
         return Consumer(self.common | {"group.id": "none", "enable.auto.commit": False, "isolation.level": isolation})

@@ -61,6 +61,7 @@ type call struct {
 	TransactionalID   string            `json:"transactional_id"`
 	TimeoutMs         int               `json:"timeout_ms"`
 	Commit            bool              `json:"commit"`
+	File              string            `json:"file"`
 }
 
 type login struct {
@@ -456,6 +457,8 @@ func (d *driver) answer(c call) (any, error) {
 		return d.readPaused(ctx, c)
 	case "ends":
 		return d.ends(ctx, c)
+	case "work":
+		return nil, d.work(c)
 	case "offset_for_time":
 		return d.offsetForTime(ctx, c)
 	case "join":

@@ -113,6 +113,7 @@ public class Driver {
             case "read": return read(new TopicPartition(topic, partition), call.get("offset").asLong(), call.get("count").asInt(),
                 call.get("isolation").asText());
             case "read_paused": return readPaused(topic, call.get("count").asInt());
+            case "work": return Worker.start(common, call.get("group").asText(), topic, call.get("file").asText());
             case "ends": return ends(new TopicPartition(topic, partition));
             case "offset_for_time": return offsetForTime(new TopicPartition(topic, partition), call.get("timestamp").asLong());
             case "join": return join(call);

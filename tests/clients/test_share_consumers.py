@@ -1,0 +1,104 @@
+"""Real share consumers while a worker and a leader are killed (Q1, Q2), and Kafka's tools for share groups."""
+
+import json
+import subprocess
+import urllib.request
+
+import pytest
+from confluent_kafka import Producer
+
+from tests.clients.installation import MissingError, environment_of, java_tools
+from tests.clients.members import PATIENCE_S, new_group
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+SPEAKERS = ("confluent-kafka", "franz-go", "java")
+PARTITIONS = 3
+LOCK_MS = 5_000
+
+
+class Queue:
+    def __init__(self, cluster, topics):
+        self.group, self.topic, self.count = new_group(), topics.new(partitions=PARTITIONS), 0
+        self._cluster = cluster
+        self._producer = Producer({"bootstrap.servers": cluster.kafka_servers, "enable.idempotence": True})
+        settings = {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": LOCK_MS}
+        self.ask(f"groups/{self.group}/configs:alter", {"data": [{"name": k, "value": v} for k, v in settings.items()]})
+
+    def ask(self, path, document=None):
+        node = next(one for one in self._cluster.nodes.values() if one.is_running())
+        body = None if document is None else json.dumps(document).encode()
+        url = f"http://127.0.0.1:{node.port}/v3/clusters/-/{path}"
+        with urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"})) as answer:
+            return json.loads(answer.read() or "null")
+
+    def add(self, count):
+        for number in range(self.count, self.count + count):
+            self._producer.produce(self.topic, b"%d" % number, partition=number % PARTITIONS)
+        self.count += count
+        assert 0 == self._producer.flush(PATIENCE_S)
+
+
+@pytest.mark.feature("share group")
+def test_every_job_is_done_and_none_comes_after_its_accept(
+    name, clients, cluster, topics, tmp_path, whole_again, request
+):
+    def events(kind):
+        """The job, the worker and the time of each."""
+        lines = (line.split() for line in file.read_text().split("\n")[:-1])
+        return [tuple(map(int, facts)) for event, *facts in lines if event == kind]
+
+    def all_work():
+        if len(events("done")) >= queue.count:
+            queue.add(50)
+        return len({worker for _, worker, _ in events("accepted")}) == len(workers)
+
+    if name not in SPEAKERS:
+        pytest.skip("cannot: has no share consumer")
+    queue, file = Queue(cluster, topics), tmp_path / "events"
+    file.touch()
+    workers = [request.getfixturevalue("client"), *(clients.another(name) for _ in range(4))]
+    for worker in workers:
+        worker.call("work", group=queue.group, topic=queue.topic, file=str(file))
+    wait_until(all_work, "each worker has done a job", timeout_s=PATIENCE_S)
+    for victim in workers[0], cluster.leader_of(queue.topic, 0):
+        queue.add(600)
+        wait_until(lambda: len(events("done")) > queue.count - 500, "the workers are busy", timeout_s=PATIENCE_S)
+        victim.kill()
+        wait_until(lambda: len({one[0] for one in events("done")}) == queue.count, "all is done", timeout_s=PATIENCE_S)
+    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is accepted", timeout_s=PATIENCE_S)
+    accepted_ms = {job: at_ms for job, _, at_ms in reversed(events("accepted"))}
+    assert len(accepted_ms) > 0.9 * queue.count
+    buffered_ms = 1_000  # a client may have fetched a job before another one accepted it
+    assert [] == [job for job, _, at_ms in events("got") if at_ms > accepted_ms.get(job, at_ms) + buffered_ms]
+    assert all(worker.is_usable for worker in workers[1:])
+
+
+def test_kafkas_tools_read_describe_reset_and_delete_a_share_group(cluster, topics):
+    def run(tool, *options):
+        servers = ("--bootstrap-server", cluster.kafka_servers)
+        command = [*java, f"org.apache.kafka.tools.consumer.{tool}", *servers, *options]
+        ended = subprocess.run(command, capture_output=True, env=environment_of("java"), check=False, timeout=200)
+        assert 0 == ended.returncode, ended.stderr.decode()
+        return ended.stdout.decode()
+
+    def lags():
+        heading, *rows = (line.split() for line in run(*admin, "--describe").splitlines() if line)
+        return [int(row[heading.index("LAG")]) for row in rows]
+
+    try:
+        java = java_tools()
+    except MissingError as error:
+        pytest.skip(str(error))
+    queue = Queue(cluster, topics)
+    queue.add(6)
+    admin = ("group.ShareGroupCommand", "--group", queue.group)
+    read = run("ConsoleShareConsumer", "--topic", queue.topic, "--group", queue.group, "--max-messages", "6")
+    assert [*"012345"] == sorted(read.split())
+    assert [0, 0, 0] == lags()
+    assert [queue.group, "Empty"] in map(str.split, run(admin[0], "--list", "--state").splitlines())
+    run(*admin, "--reset-offsets", "--topic", queue.topic, "--to-earliest", "--execute")
+    assert [2, 2, 2] == lags()
+    run(*admin, "--delete-offsets", "--topic", queue.topic)
+    assert [] == queue.ask(f"share-groups/{queue.group}")["partitions"]
+    assert "successful" in run(*admin, "--delete")
