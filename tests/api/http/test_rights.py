@@ -80,7 +80,8 @@ class World:
     async def _restore_group(self, *, is_share):
         if is_share != self.is_share:
             self.is_share = is_share
-            await self.api("DELETE", f"{C}/consumer-groups/{NAMES.group}", headers=ROOT, node=2)
+            deleted = await self.api("DELETE", f"{C}/consumer-groups/{NAMES.group}", headers=ROOT, node=2)
+            assert deleted.status in (204, 404), deleted
         if is_share:  # with its dead letters, so that no client needs to create them
             path = f"{C}/share-groups/{NAMES.group}/records:acquire"
             assert 200 == (await self.api("POST", path, json={"topics": [NAMES.topic]}, headers=ROOT, node=2)).status
@@ -103,7 +104,7 @@ async def world(tmp_path_factory):
         await made.begin()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.transactions.directory.ANSWER_WAIT_S", 60)  # for a busy machine
-            patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+            patch.setattr("broker.groups.share.group.ShareGroup.has_http_workers", lambda *_: False)
             yield made
 
 
