@@ -4,6 +4,7 @@ Needs `chromium` on the PATH. Each visit has a browser profile of its own, witho
 another page of the node before, so that the start of the browser's processes does not count.
 """
 
+import re
 import shutil
 import statistics
 import sys
@@ -18,6 +19,7 @@ from scripts.bench.report import bound, parser, show
 from scripts.bench.startup import make_partitions
 
 BYTES_MAX: Final = 300_000
+FIRST_PAGE_BYTES_MAX: Final = 120_000
 PAINT_MS_MAX: Final = 100
 SETTLE_MS: Final = 700
 """A new profile keeps two cores busy for about so long."""
@@ -39,6 +41,14 @@ def size_bytes(node: Node) -> int:
     names = ["docs", "operations.js", *(path.name for path in ASSETS.iterdir() if path.name != PAGE)]
     with node.connect() as connection:
         return sum(len(expect(connection.get(f"/console/{name}"), 200).body) for name in names)
+
+
+def first_page_bytes(node: Node) -> int:
+    """The overview with the files that it names, without compression."""
+    with node.connect() as connection:
+        page = expect(connection.get("/console"), 200).body
+        names = set(re.findall(r'"(console/[^"]+\.(?:css|js|svg))"', page.decode()))
+        return len(page) + sum(len(expect(connection.get(f"/{name}"), 200).body) for name in names)
 
 
 def visit(browser: Browser, node: Node, path: str) -> tuple[float, float]:
@@ -69,6 +79,7 @@ def main() -> None:
         node = made.nodes[0]
         make_partitions(node, 100)
         rows = [row("all files, bytes", size_bytes(node), BYTES_MAX)]
+        rows.append(row("the first page, bytes", first_page_bytes(node), FIRST_PAGE_BYTES_MAX))
         browser = playwright.chromium.launch(executable_path=chromium)
         bare_ms = [visit(browser, node, BARE_PAGE)[0] for _ in range(chosen.rounds)]
         rows.append(row("a line of text without files: first paint, ms", statistics.median(bare_ms)))

@@ -35,3 +35,16 @@ def address(cluster, topic="", query="", node=1):
 
 def rows(tab):
     return tab.get_by_role("grid", name="Records").locator("tbody tr[aria-rowindex]")
+
+
+def cells(tab, column):
+    """Of each row, counted from 1."""
+    return rows(tab).locator(f"td:nth-child({column})")
+
+
+async def downloaded(tab, button):
+    """The name and the bytes of the file that a button saves."""
+    async with tab.expect_download() as saving:
+        await tab.get_by_role("button", name=button).click()
+    saved = await saving.value
+    return saved.suggested_filename, (await saved.path()).read_bytes()

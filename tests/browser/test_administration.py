@@ -178,6 +178,7 @@ async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
     assert ask(cluster, "GET", "/topics/kept/configs/retention.ms")["is_default"]
 
 
+@pytest.mark.long
 async def test_one_changes_a_setting_of_all_nodes_on_the_page_of_one(tab, cluster):
     await tab.goto(address(cluster, "/console/nodes?node=2"))
     await expect(await row(tab, "Disks", "node-2")).to_contain_text("free")

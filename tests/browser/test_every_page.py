@@ -57,6 +57,7 @@ async def click_through(tab, health, check):
     for name, content in (
         ("Partitions", line(tab, "Partitions", "5,000")),
         ("Settings", tab.get_by_role("table", name="Common settings")),
+        ("Schema", tab.get_by_text("This topic has no schema")),
         ("Consumers", line(tab, "Consumers", "4,999")),
     ):
         await go(tab, "Topic", name)
@@ -65,6 +66,7 @@ async def click_through(tab, health, check):
     await sees(tab.get_by_role("img", name="Lag: visits 4,999"))
     for name, content in (
         ("Groups", line(tab, "Consumer groups", GROUP)),
+        ("Schemas", tab.get_by_role("status").filter(has_text="subject")),
         ("Transactions", tab.get_by_role("heading", name="Transactions")),
         ("Access", tab.get_by_role("heading", name="Users")),
         ("API", tab.get_by_text("Describe a topic.")),
@@ -115,6 +117,7 @@ async def test_all_pages_work_and_warn_while_a_node_is_dead(tab, cluster, visits
         cluster.wait_well("visits", 1)
 
 
+@pytest.mark.long
 async def test_the_addresses_of_earlier_releases_lead_to_their_pages(tab, cluster, visits):
     for path, content in (
         ("messages", tab.get_by_role("grid", name="Topics")),

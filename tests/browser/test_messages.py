@@ -53,9 +53,9 @@ async def test_one_opens_a_topic_and_a_record_and_shares_its_address(tab, cluste
 async def test_one_reads_from_the_start_an_offset_and_a_time(tab, cluster, orders):
     await tab.goto(address(cluster, "orders", "&partition=2"))
     await expect(tab.get_by_text("100 records")).to_be_visible()
-    await tab.get_by_role("button", name="Oldest").click()
+    await tab.get_by_label("From", exact=True).select_option("Oldest")
     await expect(rows(tab).first).to_contain_text("k2")
-    await tab.get_by_role("button", name="Offset").click()
+    await tab.get_by_label("From", exact=True).select_option("From an offset")
     await tab.get_by_role("spinbutton", name="Offset").fill("90")
     await tab.keyboard.press("Enter")
     await expect(tab.get_by_text("10 records")).to_be_visible()
@@ -182,14 +182,14 @@ async def test_committed_offsets_can_be_read(tab, cluster, orders):
     await expect(tab.get_by_label("Record", exact=True)).to_contain_text('"offset": 42')
 
 
-async def test_without_a_registry_only_json_behind_an_id_is_shown_as_text(tab, cluster):
+async def test_without_its_schema_only_json_behind_an_id_is_shown_as_text(tab, cluster):
     schema = b"\0\0\0\0\x2a"
     shown = {
         (1 << 24).to_bytes(8): "00 00 00 00 01 00 00 00",
         (1_795_368_160_366).to_bytes(8): "00 00 01 a2 04 48 0c 6e",
         schema + b'"a"': 'schema 42 "a"',
-        schema + b'"0123456789abcdefg': "schema 42 22 30 31",
-        schema + b"{\x02a\x02": "schema 42 7b 02 61 02",
+        schema + b'"0123456789abcdefg': "schema 42 00 00 00 00 2a 22 30 31",
+        schema + b"{\x02a\x02": "schema 42 00 00 00 00 2a 7b 02 61 02",
         schema + json.dumps({"long": "x" * 5000}).encode(): 'schema 42 {"long": "xxx',
     }
     create(cluster, "ids")
@@ -206,7 +206,7 @@ HOSTILE = {
     "terminal": (text("\x1b[31mred \u202eevil"), "\u20391b\u203a[31mred \u2039202e\u203aevil"),
     "not-utf-8": (octets(b"\xff\xfe\x00abc"), "ff fe 00 61 62 63"),
     "schema-json": (octets(b"\0\0\0\0\x2a" + b'{"a":1}'), "schema 42"),
-    "schema-avro": (octets(b"\0\0\0\0\x2a\x06Ann"), "knows no schema registry: set schema.registry.url"),
+    "schema-avro": (octets(b"\0\0\0\0\x2a\x06Ann"), "This is not decoded"),
     "deep": (text("[" * 20_000 + "]" * 20_000), "▾["),
     "large": (text(json.dumps({"rows": [{"n": n, "text": "x" * 80} for n in range(90_000)]})), '"rows": ['),
     "gone": (None, "a deletion"),

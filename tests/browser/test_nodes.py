@@ -48,6 +48,22 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
     await expect(state.get_by_role("link", name="Healthy")).to_be_visible()
 
 
+@pytest.mark.long
+async def test_a_page_that_lacks_the_files_of_another_one_gets_them_from_a_node_that_runs(tab, cluster):
+    await tab.route("**/none", lambda route: route.abort())  # with a route, the browser has no files from other tabs
+    await tab.goto(address(cluster, node=3))
+    await expect(tab.get_by_text("Cluster id")).to_be_visible()
+    cluster[3].kill()
+    try:
+        await expect(tab.get_by_text("This page goes on with")).to_be_visible()
+        await tab.get_by_role("link", name="Groups", exact=True).click()
+        await expect(tab.get_by_role("heading", level=1)).to_have_text("Groups")
+        assert f":{cluster[3].port}/" not in tab.url
+    finally:
+        cluster[3].start()
+        await expect(tab.get_by_role("link", name="Healthy")).to_be_visible(timeout=60_000)
+
+
 async def test_notices_are_shown_as_text_beside_the_state_of_the_cluster(tab, cluster):
     text = "node 2 has <b>records</b> set aside"
 

@@ -12,3 +12,4 @@ export function pageAddress(page, parameters = {}) {
 export const topicAddress = (topic, show) => pageAddress("topics", { topic, show });
 export const groupAddress = (group) => pageAddress("groups", { group });
 export const nodeAddress = (node) => pageAddress("nodes", { node });
+export const subjectAddress = (subject, version) => pageAddress("schemas", { subject, version });

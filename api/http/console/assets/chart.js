@@ -1,7 +1,7 @@
 // Draws values over time as lines.
 
 import { drawing, element, show } from "./elements.js";
-import { time } from "./format.js";
+import { time, timeZone } from "./format.js";
 
 const HEIGHT = 130;
 const LEFT = 58;
@@ -15,12 +15,13 @@ const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
 
 /**
  * `format(value)` gives the texts; `base` is 1024 for bytes; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points}],
- * [from, to])` takes points `[ms, value]` in order; a null value is a gap.
+ * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap.
  */
 export function createChart({ title, format, base = 1000, isWhole = false }) {
   const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
+  const note = element("small");
   const values = element("span", { class: "values" });
-  const root = element("figure", { class: "chart" }, element("figcaption", {}, element("h2", {}, title), values), plot);
+  const root = element("figure", { class: "chart" }, element("figcaption", {}, element("h2", {}, title), note, values), plot);
   let series = [];
   let [from, to] = [0, 1];
   let width = 0;
@@ -29,7 +30,8 @@ export function createChart({ title, format, base = 1000, isWhole = false }) {
   const x = (ms) => LEFT + ((ms - from) / (to - from)) * (width - LEFT - 4);
   const y = (value) => HEIGHT - BOTTOM - (value / highest) * (HEIGHT - BOTTOM - TOP);
 
-  function setSeries(next, span) {
+  function setSeries(next, span, remark) {
+    show(note, [remark, timeZone.get()].filter(Boolean).join(", "));
     series = next;
     [from, to] = span;
     highest = roundUp(Math.max(0, ...series.map(({ points }) => points.reduce((most, [, value]) => Math.max(most, value ?? 0), 0))), base);

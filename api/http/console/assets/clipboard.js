@@ -1,7 +1,16 @@
-// Copies text, also from pages that came without TLS, where browsers have no `navigator.clipboard`.
+// Takes contents out of the page: as a file, or to the clipboard, also without TLS, where there is no `navigator.clipboard`.
 
 import { element } from "./elements.js";
 import { announce } from "./notices.js";
+
+const KEPT_MS = 60_000;
+
+/** Saves texts or bytes as a file. */
+export function download(name, parts) {
+  const link = element("a", { href: URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" })), download: name });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), KEPT_MS);
+}
 
 export async function copyText(text, what) {
   if (navigator.clipboard) await navigator.clipboard.writeText(text);

@@ -5,9 +5,10 @@ import { notice } from "./notices.js";
 
 /**
  * Shows a form. `submit()` does the work: the dialog closes when it has succeeded, and else shows its error and stays.
+ * Without an `action` it only shows something. `buttons` stand before Cancel.
  * Returns a promise: true if it was submitted, false if it was closed.
  */
-export function openForm({ title, fields, action, submit, isDangerous = false, isWide = false }) {
+export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, isWide = false }) {
   const problem = element("div", { role: "alert" });
   const button = element("button", { class: isDangerous ? "danger" : "primary" }, action);
   const form = element(
@@ -16,7 +17,7 @@ export function openForm({ title, fields, action, submit, isDangerous = false, i
     element("h1", {}, title),
     fields,
     problem,
-    element("div", { class: "actions" }, element("button", { type: "button", onclick: () => dialog.close() }, "Cancel"), button),
+    element("div", { class: "actions" }, buttons, element("button", { type: "button", onclick: () => dialog.close() }, action ? "Cancel" : "Close"), action && button),
   );
   const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": title }, form);
   let isDone = false;
@@ -30,7 +31,7 @@ export function openForm({ title, fields, action, submit, isDangerous = false, i
       isDone = true;
       dialog.close();
     } catch (error) {
-      show(problem, notice("bad", error.message));
+      show(problem, notice("bad", error.message)).scrollIntoView({ block: "nearest" });
     } finally {
       button.disabled = false;
     }

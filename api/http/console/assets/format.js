@@ -1,5 +1,9 @@
 // Numbers and times as people read them.
 
+import { createStore } from "./store.js";
+
+const ZONE = "kraft.zone";
+const TIME_MAX = 8e15; // a Date ends soon after
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -25,13 +29,43 @@ export function duration(ms) {
   return `${short.format(ms / length)} ${unit}`;
 }
 
-/** `2026-12-22 19:25:21.123`, in the browser's time zone. */
+/** The zone that the user has chosen for all times, such as `Asia/Tokyo`; null for the browser's. */
+export const timeZone = createStore(localStorage.getItem(ZONE));
+
+let offsets = null;
+timeZone.subscribe((zone) => {
+  try {
+    offsets = zone && new Intl.DateTimeFormat("en", { timeZone: zone, timeZoneName: "longOffset" });
+  } catch {
+    return timeZone.set(null); // the browser no longer knows it
+  }
+  zone ? localStorage.setItem(ZONE, zone) : localStorage.removeItem(ZONE);
+});
+
+/** How far the user's zone is ahead of UTC at this time. */
+function offsetMs(ms) {
+  if (!offsets) return -new Date(ms).getTimezoneOffset() * 60_000;
+  const [, sign, hours = 0, minutes = 0] = /GMT(?:([+-])(\d+):(\d+))?/.exec(offsets.format(ms));
+  return (sign === "-" ? -60_000 : 60_000) * (60 * hours + Number(minutes));
+}
+
+/** `2026-12-22 19:25:21.123`, in the user's zone; a dash for Kafka's -1. */
 export function time(ms) {
-  if (ms === null || ms === undefined || ms < 0) return "–";
-  const date = new Date(ms);
-  if (Number.isNaN(date.getTime())) return String(ms);
-  const local = new Date(ms - date.getTimezoneOffset() * 60_000);
-  return local.toISOString().replace("T", " ").replace("Z", "");
+  if (ms === null || ms === undefined || ms === -1) return "–";
+  if (Math.abs(ms) > TIME_MAX) return String(ms);
+  return new Date(ms + offsetMs(ms)).toISOString().replace("T", " ").replace("Z", "");
+}
+
+/** The time of a `datetime-local` field, which is in the user's zone. */
+export function timeOfInput(text) {
+  const asUtc = Date.parse(`${text}Z`);
+  return Number.isNaN(asUtc) ? NaN : asUtc - offsetMs(asUtc - offsetMs(asUtc));
+}
+
+/** The time of a text such as `2026-12-22T18:25:21Z`; null for all else, also for a time without a zone. */
+export function instantOf(text) {
+  const ms = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : NaN;
+  return Number.isNaN(ms) ? null : ms;
 }
 
 /** `1,204`, `0.2`: how many a second. */

@@ -5,6 +5,7 @@ import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
 import { openGroup, stateBadge, typeText } from "./group_page.js";
+import { createLazyCells } from "./lazy_cells.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -68,39 +69,8 @@ function openList(root, route) {
   };
 }
 
-/** Cells that ask for the lag of their group: only those in view are drawn, and so only theirs is asked. */
 function createLagCells(signal) {
-  const known = new Map(); // {lag, at} by group; `at` is when it was asked
-  const cells = new Map(); // the latest by group
-  const waiting = [];
-  let asked = 0;
-
-  async function ask(id) {
-    asked++;
-    const { total_lag } = await call("getKafkaConsumerGroupLagSummary", { group: id }, { signal }).catch(() => ({ total_lag: null }));
-    known.get(id).lag = total_lag;
-    show(cells.get(id), count(total_lag));
-    asked--;
-    work();
-  }
-
-  function work() {
-    while (asked < LAGS_AT_ONCE && waiting.length) {
-      const id = waiting.pop();
-      if (cells.get(id).isConnected) ask(id);
-      else known.delete(id); // scrolled away
-    }
-  }
-
-  return ({ consumer_group_id: id }) => {
-    const last = known.get(id);
-    const cell = element("span", {}, last?.lag === undefined ? "…" : count(last.lag));
-    cells.set(id, cell);
-    if (!last || Date.now() - last.at > LAG_FRESH_MS) {
-      known.set(id, { lag: last?.lag, at: Date.now() });
-      waiting.push(id);
-      setTimeout(work); // when the cell is in the table
-    }
-    return cell;
-  };
+  const readLag = (group) => call("getKafkaConsumerGroupLagSummary", { group }, { signal }).then((one) => one.total_lag, () => null);
+  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(readLag)), together: LAGS_AT_ONCE, freshMs: LAG_FRESH_MS });
+  return (group) => cell(group.consumer_group_id, count);
 }

@@ -61,7 +61,7 @@ export function verdictOf(state) {
   return [
     !state.healthy && notice("bad", element("div", {}, element("b", {}, "The cluster needs help:"), list(state.reasons))),
     (state.notices ?? []).map((text) => notice("warning", text)),
-    state.keeping?.length > 0 && notice("", element("div", {}, element("b", {}, "The cluster works on this by itself:"), list(state.keeping))),
+    state.keeping?.length > 0 && notice("", list(state.keeping)),
   ];
 }
 

@@ -5,7 +5,7 @@ import { element, show } from "./elements.js";
 const ALL_MAX = 1500;
 const LINES_AROUND = 20;
 
-/** `draw(index)` returns the node of a line. Returns `{root, setCount}`. */
+/** `draw(index)` returns the node of a line. Returns `{root, setCount, reveal(index)}`. */
 export function createLines(label, draw) {
   const above = element("div", { class: "space" });
   const below = element("div", { class: "space" });
@@ -38,6 +38,9 @@ export function createLines(label, draw) {
     setCount(next) {
       count = next;
       drawAll();
+    },
+    reveal(index) {
+      requestAnimationFrame(() => (root.scrollTop = Math.max(0, (index + 2) * parseFloat(getComputedStyle(root).lineHeight) - root.clientHeight)));
     },
   };
 }

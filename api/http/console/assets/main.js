@@ -6,10 +6,10 @@
 // the page again. Links are plain `<a>` with an address of `addresses.js`; `route.go` does the same as a click on one.
 
 import { HOME, pageAddress } from "./addresses.js";
-import { connection, nameOf, watchNodes } from "./connection.js";
+import { connection, findNode, nameOf, watchNodes } from "./connection.js";
 import { element, emptyState, isPlainClick, show } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
-import { notice } from "./notices.js";
+import { errorNotice, notice } from "./notices.js";
 import { learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
 
@@ -70,9 +70,10 @@ async function openPage() {
     const end = await module.open(root, route, signal);
     signal.aborted ? end?.() : signal.addEventListener("abort", () => end?.());
   } catch (error) {
-    const { node } = connection.get();
+    const node = await findNode();
+    if (signal.aborted) return;
     if (node !== HOME && node !== null) return location.assign(addressAt(node)); // it has the files that are missing
-    show(root, notice("bad", element("span", {}, `This page cannot be shown: ${error.message}`)));
+    show(root, errorNotice({ message: `This page cannot be shown: ${error.message}` }, () => location.reload()));
     throw error;
   }
 }
@@ -214,7 +215,7 @@ function takeAll() {
 }
 
 for (const name of ["pointermove", "pointerdown", "keydown"]) addEventListener(name, takeAll, { once: true });
-for (const link of document.querySelectorAll("[href]")) link.href = link.href; // they are relative to the first address
+for (const link of document.querySelectorAll("a, link[rel=icon]")) link.href = link.href; // they are relative to the first address
 addEventListener("popstate", openPage);
 showHealthIn(document.getElementById("health"));
 watchAsUser();

@@ -26,21 +26,35 @@ export function open(root, route) {
   return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-/** The brokers, each with `role`, `version` and `directories`. */
+/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version` and `directories`. */
 async function readNodes(signal) {
   const ask = (operation) => call(operation, {}, { signal });
   const [brokers, quorum, disks, versions] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions")]);
-  return brokers.data.map((broker) => {
+  const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
     const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
     const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "broker";
     const directories = disks.data.find(isIt)?.log_directories;
     return { ...broker, role, directories, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
   });
+  return { quorum, nodes };
+}
+
+/** A leader of an older release sends no `observers`, `wanted_voters` or `generation`. */
+function quorumTiles({ leader_id, term, voters, observers, wanted_voters, generation }) {
+  return tiles([
+    ["Controller", leader_id === null ? element("span", { class: "bad-text" }, "none") : `node ${leader_id}`, "The leader of the metadata quorum"],
+    ["Term", count(term), "Grows with each election"],
+    ["Voters", count(voters.length)],
+    ["Wanted voters", wanted_voters === 0 ? "on request" : count(wanted_voters), "How many the cluster keeps by itself"],
+    ["Observers", count(observers?.length), "Running nodes that keep the metadata without a vote"],
+    ["Recoveries", count(generation), "From the loss of a majority of the voters"],
+  ]);
 }
 
 function openList(root, route) {
   const problem = element("div");
+  const figures = element("div");
   const verdict = element("div", { class: "verdict" });
   const troubles = createTroubles();
   const table = createTable({
@@ -57,9 +71,16 @@ function openList(root, route) {
       { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(210px, 30vw)", hint: "Space used, over all log directories" },
     ],
   });
+
+  async function load(signal) {
+    const { quorum, nodes } = await readNodes(signal);
+    show(figures, quorumTiles(quorum));
+    table.setRows(nodes);
+  }
+
   const charts = createCharts(() => true);
-  show(root, pageHead(title), problem, verdict, element("div", { class: "pane" }, table.root), troubles.root, charts.root);
-  const loading = keepLoaded(problem, async (signal) => table.setRows(await readNodes(signal)), LOAD_MS);
+  show(root, pageHead(title), problem, verdict, figures, element("div", { class: "pane" }, table.root), troubles.root, charts.root);
+  const loading = keepLoaded(problem, load, LOAD_MS);
   const unsubscribe = health.subscribe((state) => {
     if (state === null || state.error) return;
     show(verdict, verdictOf(state));
@@ -85,7 +106,7 @@ function openNode(root, route, id) {
   });
 
   async function load(signal) {
-    const node = (await readNodes(signal)).find((one) => String(one.broker_id) === id);
+    const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
     show(figures, tiles([...facts, ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Behind", behindCell(node), "Replicas that are not in sync"]]));
@@ -111,6 +132,7 @@ function createCharts(isShown) {
     await traffic.load(signal);
     for (const [name, chart] of charts) {
       const series = traffic.byNode(name).filter(isShown);
+      chart.root.hidden = series.every(({ points }) => points.length === 0);
       chart.setSeries(series, lastHour(series));
     }
   }

@@ -1,5 +1,7 @@
 // The bytes of keys and values, and their text. What cannot be seen gets a sign, so that no text looks like another one.
 
+import { isJson } from "./json_text.js";
+
 const SCHEMA_BYTES = 5;
 const SCHEMA_ID_MAX = 10_000_000; // registries count from 1; a larger number is part of other bytes
 const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
@@ -20,19 +22,19 @@ export function textOf(octets) {
 }
 
 /** The id that serializers for a schema registry write before a value: a byte 0, then 4 bytes. Null if there is none. */
-export function possibleSchemaOf(octets) {
+function possibleSchemaOf(octets) {
   if (octets.length <= SCHEMA_BYTES || octets[0] !== 0) return null;
   const id = new DataView(octets.buffer, octets.byteOffset).getUint32(1);
   return id > 0 && id <= SCHEMA_ID_MAX ? id : null;
 }
 
-/** The same, but 8 bytes are a number, unless JSON follows the id or the registry's schema fits. */
+/** The same, but 8 bytes are a number, unless JSON follows the id. */
 export const schemaOf = (octets) => (octets.length === 8 && jsonAfterSchema(octets) === null ? null : possibleSchemaOf(octets));
 
 /** The JSON behind the id, or null. Avro may begin as JSON does. */
 export function jsonAfterSchema(octets) {
   const text = textOf(withoutSchema(octets));
-  return text !== null && isJson(text, /^\s*[{["]/) ? text : null;
+  return text !== null && /^\s*[{["]/.test(text) && isJson(text) ? text : null;
 }
 
 export const withoutSchema = (octets) => octets.subarray(SCHEMA_BYTES);
@@ -40,16 +42,6 @@ export const withoutSchema = (octets) => octets.subarray(SCHEMA_BYTES);
 /** Characters that control a terminal, hide themselves or turn the text around, as their numbers: ‹1b›. */
 export function visible(text) {
   return text.replace(HIDDEN, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`);
-}
-
-export function isJson(text, start = /^\s*[{[]/) {
-  if (!start.test(text)) return false;
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 export function fromBase64(text) {

@@ -2,7 +2,7 @@
 
 import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
-import { count } from "./format.js";
+import { count, timeOfInput, timeZone } from "./format.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -22,7 +22,8 @@ export async function resetOffsets(group, topics) {
   const topic = select({ onchange: preview }, [[ALL, "All that the group has read"], ...topics.map((one) => [one, one])], ALL);
   const target = select({ onchange: onTarget }, TARGETS, "earliest");
   const value = element("input", { oninput: debounce(preview, 300) });
-  const valueField = element("div", { hidden: true }, field("Where", value));
+  const zone = element("span");
+  const valueField = element("div", { hidden: true }, field("Where", value, zone));
   const place = element("div", { class: "preview", role: "status" });
   let asked = 0;
 
@@ -30,6 +31,7 @@ export async function resetOffsets(group, topics) {
     const kind = target.value;
     valueField.hidden = kind === "earliest" || kind === "latest";
     value.type = kind === "timestamp" ? "datetime-local" : "number";
+    zone.textContent = kind === "timestamp" ? (timeZone.get() ?? "Local time") : "";
     value.step = kind === "timestamp" ? "1" : "";
     value.placeholder = kind === "shift" ? "−100 reads the last 100 again" : "";
     value.value = "";
@@ -41,7 +43,7 @@ export async function resetOffsets(group, topics) {
     const body = topic.value === ALL ? {} : { topics: [topic.value] };
     if (kind === "earliest" || kind === "latest") return { ...body, to: kind };
     if (value.value === "") return null;
-    return { ...body, [kind]: kind === "timestamp" ? new Date(value.value).getTime() : Number(value.value) };
+    return { ...body, [kind]: kind === "timestamp" ? timeOfInput(value.value) : Number(value.value) };
   }
 
   async function preview() {

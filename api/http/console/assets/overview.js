@@ -81,8 +81,9 @@ function createTrafficCharts(onRate) {
   async function load(signal) {
     await traffic.load(signal);
     const written = [{ name: "", points: traffic.total("records_in_per_s") }];
-    messages.setSeries(written, lastHour(written));
-    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written));
+    const remark = traffic.silentIds().length > 0 && `without node ${traffic.silentIds().join(", ")}`;
+    messages.setSeries(written, lastHour(written), remark);
+    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written), remark);
     onRate(written[0].points.at(-1)?.[1]);
   }
 
@@ -137,7 +138,7 @@ function createAddresses() {
     const { cluster_id, listeners } = await call("getKafkaCluster", {}, { signal });
     const forClients = listeners.filter((one) => !one.is_for_replication);
     const kafka = (forClients.length ? forClients : listeners).map((one) => [`Kafka clients, ${one.security_protocol}`, one.bootstrap_servers.join(",")]);
-    show(facts, [...kafka, ["HTTP", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [element("dt", {}, name), element("dd", { class: "mono" }, value)]));
+    show(facts, [...kafka, ["HTTP and schema registry", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [element("dt", {}, name), element("dd", { class: "mono" }, value)]));
   }
 
   return { root, end: keepLoadedIfAllowed(root, load, CLUSTER_MS).end };

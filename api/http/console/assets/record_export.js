@@ -1,17 +1,16 @@
 // Saves records as lines of JSON, in the format of `kraft consume --format ndjson`.
 
 import { HOME } from "./addresses.js";
-import { copyButton } from "./clipboard.js";
+import { copyButton, download } from "./clipboard.js";
 import { knownNodes } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
 import { count } from "./format.js";
 import { fromBase64, textOf } from "./octets.js";
 import { filterOf } from "./record_query.js";
-import { isCut, readRecord } from "./record_reader.js";
+import { formatOf, readStored } from "./record_reader.js";
 import { addressOf, login } from "./request.js";
 
-const KEPT_MS = 60_000;
 const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
 
 /** Asks whether to save the records of the list, and says how to get all of the topic. */
@@ -19,18 +18,12 @@ export function openExport(topic, query, records, signal) {
   const command = query.text === "" ? consumeCommand(topic, query) : searchCommand(topic, query);
 
   async function submit() {
-    const lines = [];
-    for (const record of records.toSorted(asWritten)) {
-      const whole = isCut(record) ? await readRecord(topic, record.partition_id, record.offset, signal) : record;
-      lines.push(`${JSON.stringify(lineOf(topic, whole))}\n`);
-    }
-    const link = element("a", { href: URL.createObjectURL(new Blob(lines)), download: `${topic}.jsonl` });
-    link.click();
-    setTimeout(() => URL.revokeObjectURL(link.href), KEPT_MS);
+    const stored = await readStored(topic, records.toSorted(asWritten), { signal });
+    download(`${topic}.jsonl`, stored.map((record) => `${JSON.stringify(lineOf(topic, record))}\n`));
   }
 
   const fields = [
-    element("p", {}, `Save the ${count(records.length)} records of the list as lines of JSON.`),
+    element("p", {}, `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`),
     element("p", {}, query.text === "" ? "For the whole topic use the command line:" : "For all that the search finds use the command line:"),
     element("pre", { class: "wrapped", tabindex: "0" }, command),
     element("div", {}, copyButton("Copy command", "Command", () => command)),
@@ -52,7 +45,7 @@ function consumeCommand(topic, { partition }) {
 }
 
 function searchCommand(topic, { partition, ...query }) {
-  const parameters = { topic, offset: "earliest", timeout: 0, ...filterOf(query) };
+  const parameters = { topic, offset: "earliest", timeout: 0, format: formatOf(topic), ...filterOf(query) };
   const address = partition === null ? addressOf("streamRecords", parameters) : addressOf("streamPartitionRecords", { ...parameters, partition });
   const user = login.get().user;
   return `curl -N${user === null ? "" : ` -u ${quoted(user)}`} ${quoted(HOME + address)} -H 'Accept: application/x-ndjson'`;

@@ -1,58 +1,157 @@
-// The table of records, each in a line.
+// The table of records, each in a line. Key and fields are as wide as their contents, and the value has the rest.
 
-import { avroText } from "./avro.js";
+import { decode, DECODERS, needsStored } from "./decoders.js";
 import { badge, element, show } from "./elements.js";
-import { count, time } from "./format.js";
-import { hex, jsonAfterSchema, octetsOf, possibleSchemaOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
+import { count, instantOf, time, timeZone } from "./format.js";
+import { fieldsOf, stringOf } from "./json_text.js";
+import { createLazyCells } from "./lazy_cells.js";
+import { marked, matchesIn } from "./matches.js";
+import { hex, visible } from "./octets.js";
+import { isBackwards } from "./record_query.js";
+import { readStored } from "./record_reader.js";
 import { createTable } from "./table.js";
 
 const SHOWN_MAX = 5000;
-const PREVIEW_CHARACTERS = 300;
-const PREVIEW_OCTETS = 40;
+const PREVIEW_CHARACTERS = 400;
+const PREVIEW_OCTETS = 80;
+const BEFORE_MATCH = 20; // characters
+const CHARACTER_PX = 7.6;
+const MEASURED_MAX = 200; // records
+const FIELDS_MAX = 300;
+const WIDEST = 38; // characters of a key or a field: a UUID fits
 
-/** Returns `{root, records(), clear(), add(found, query)}`; `onOpen` and `onMove` are those of `createTable`. */
-export function createRecordList(topic, partitions, { onOpen, onMove }) {
-  const columns = [
-    { title: "Time", cell: (record) => time(record.timestamp), width: "200px", isWide: true },
-    partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "min(60px, 12vw)" },
-    { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: "min(110px, 22vw)" },
-    { title: "Key", cell: (record) => preview(topic, record.key), width: "22%", class: "mono" },
-    { title: "Value", cell: (record) => preview(topic, record.value), class: "mono" },
-  ];
-  const table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });
-  let records = [];
+/**
+ * Shows records as `display` says, with the matches of `query`; `onOpen` and `onMove` are those of `createTable`.
+ * Returns `{root, records(), fields(), clear(), add(found), redraw()}`.
+ */
+export function createRecordList({ topic, partitions, query, display, signal }, { onOpen, onMove }) {
+  const root = element("div", { class: "records" });
+  const storedCell = createLazyCells({ read: (records) => readStored(topic, records, { signal, isWhole: false }), together: 100, freshMs: 60_000 });
+  let records = null;
+  let table = null;
+  let widths = {};
+  let fieldsByRecord = new WeakMap();
+
+  function redraw() {
+    const widthOf = (index) => `var(--width-${index})`;
+    const columns = [
+      { title: `Time${timeZone.get() ? `, ${timeZone.get()}` : ""}`, cell: (record) => time(record.timestamp), width: "calc(21.5ch + 20px)", isWide: true, class: "mono" },
+      partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "min(54px, 12vw)" },
+      { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: widthOf("offset") },
+      { title: "Key", cell: (record) => partCell(record, "key"), width: `min(${widthOf("key")}, 24vw)`, class: "mono" },
+      ...display.columns.map((path, index) => ({ title: visible(path), hint: path, cell: (record) => fieldCell(record, path), order: (record) => orderOf(fieldOf(record, path)), width: widthOf(index), class: "mono" })),
+      { title: "Value", cell: (record) => partCell(record, "value"), class: "mono" },
+    ];
+    table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });
+    fieldsByRecord = new WeakMap();
+    show(root, table.root);
+    fit(records ?? [], true);
+    table.setRows(records);
+  }
+
+  function partCell(record, place) {
+    const draw = (one) => (one === null ? element("span", { class: "muted" }, "not read") : preview(one[place], place));
+    return needsStored(record[place], display[place]) ? storedCell(record, draw) : draw(record);
+  }
+
+  /** The beginning of a key or value; or the place of its first match, if that would be out of view. */
+  function preview(part, place) {
+    if (part === null) return element("span", { class: "muted" }, "–");
+    const { text, octets, label, problem, isMismatch } = decode(part, display[place]);
+    const mismatch = isMismatch && badge(`not ${DECODERS.find(([name]) => name === display[place])[1]}`, "warning");
+    const signs = [mismatch, label && badge(label, problem && !isMismatch ? "warning" : "wide")].filter(Boolean).map((one) => [one, " "]);
+    if (octets) return [signs, hex(octets.subarray(0, PREVIEW_OCTETS))];
+    const matches = matchesIn(text, query, place);
+    const inView = place === "key" ? WIDEST : (table.root.querySelector("th:last-child").offsetWidth - 100) / CHARACTER_PX;
+    const start = matches[0]?.[1] > inView ? Math.max(0, matches[0][0] - BEFORE_MATCH) : 0;
+    return [signs, start > 0 && "…", marked(text, matches, start, Math.min(text.length, start + PREVIEW_CHARACTERS))];
+  }
+
+  /** The value's text, and the places of its fields by path. */
+  function documentOf(record) {
+    if (!fieldsByRecord.has(record)) {
+      const { text = "", isJson } = record.value ? decode(record.value, needsStored(record.value, display.value) ? "auto" : display.value) : {};
+      fieldsByRecord.set(record, { text, fields: new Map(Array.from(isJson ? fieldsOf(text) : [], (one) => [one.steps.join("."), one])) });
+    }
+    return fieldsByRecord.get(record);
+  }
+
+  /** The JSON of a field; null if the value has none, or its beginning has not. */
+  function fieldOf(record, path) {
+    const { text, fields } = documentOf(record);
+    return fields.has(path) ? text.slice(fields.get(path).from, fields.get(path).to) : null;
+  }
+
+  function fieldCell(record, path) {
+    const json = fieldOf(record, path);
+    const isCut = record.value?.size !== undefined;
+    if (json === null) return element("span", { class: "muted", title: isCut && "The list has only the beginning of this value" }, isCut ? "…" : "–");
+    const { text, fields } = documentOf(record);
+    const { from, to } = fields.get(path);
+    const shown = fieldText(json).slice(0, PREVIEW_CHARACTERS);
+    const isMatch = query.filter === "json" && matchesIn(text, query, "value").some(([start, end]) => start < to && end > from);
+    return element("span", { title: json.slice(0, PREVIEW_CHARACTERS) }, marked(shown, isMatch ? [[0, shown.length]] : query.filter === "contains" ? matchesIn(shown, query, "value") : []));
+  }
+
+  /** Columns only grow while records are added, so that a live list does not shake. */
+  function fit(found, isNew) {
+    const measured = found.slice(0, MEASURED_MAX);
+    const lengths = {
+      offset: [6, (record) => 1.1 * count(record.offset).length],
+      key: [4, (record) => keyLength(record.key, display.key)],
+      ...display.columns.map((path) => [1.15 * path.length + 2, (record) => fieldText(fieldOf(record, path) ?? "").length]),
+    };
+    if (isNew) widths = {};
+    for (const [name, [least, lengthOf]] of Object.entries(lengths)) {
+      widths[name] = Math.min(WIDEST, Math.max(widths[name] ?? least, ...measured.map(lengthOf)));
+      root.style.setProperty(`--width-${name}`, `${Math.ceil(widths[name] * CHARACTER_PX) + 22}px`);
+    }
+    const fieldsPx = display.columns.reduce((sum, _, index) => sum + widths[index] * CHARACTER_PX + 22, 0);
+    root.style.setProperty("--fields", `${Math.ceil(fieldsPx)}px`);
+  }
 
   function clear() {
-    records = [];
-    table.setRows(null);
+    records = null;
+    redraw();
   }
 
   /** Adds records in their order: the newest first, except when one reads on from a place. */
-  function add(found, { live, from }) {
-    const direction = live || from === "newest" ? -1 : 1;
+  function add(found) {
+    const direction = query.live || isBackwards(query) ? -1 : 1;
     const order = (one, other) => direction * (one.timestamp - other.timestamp || one.offset - other.offset || one.partition_id - other.partition_id);
     found.sort(order);
+    records ??= [];
     const isAbove = records.length > 0 && found.length > 0 && order(found.at(-1), records[0]) < 0;
     records = isAbove ? found.concat(records) : records.concat(found).sort(order);
-    if (live) records.length = Math.min(records.length, SHOWN_MAX);
+    if (query.live) records.length = Math.min(records.length, SHOWN_MAX);
+    fit(found, false);
     table.setRows(records, isAbove ? found.length : 0);
   }
 
-  return { root: table.root, records: () => records, clear, add };
+  /** The paths in the first records, those of later elements of lists left out. */
+  function fields() {
+    const inOrder = (record) => [...documentOf(record).fields].sort(([, one], [, other]) => one.from - other.from);
+    const found = (records ?? []).slice(0, MEASURED_MAX).flatMap(inOrder).filter(([, { steps }]) => !steps.some((step) => typeof step === "number" && step > 0));
+    return [...new Set(found.map(([path]) => path))].slice(0, FIELDS_MAX);
+  }
+
+  return { root, records: () => records ?? [], fields, clear, add, redraw };
 }
 
-/** The beginning of a key or value, in one line. */
-function preview(topic, part) {
-  if (part === null) return element("span", { class: "muted" }, "–");
-  if (part.type !== "BINARY" && part.data[0] !== "\0") return visible(part.data.slice(0, PREVIEW_CHARACTERS));
-  const octets = octetsOf(part);
-  const schema = possibleSchemaOf(octets);
-  const content = element("span", {}, hex(octets.subarray(0, PREVIEW_OCTETS)));
-  if (schema === null) return content;
-  const fill = (text) => show(content, badge(`schema ${schema}`), " ", visible(text.slice(0, PREVIEW_CHARACTERS)));
-  const rest = withoutSchema(octets);
-  const json = part.size ? textOf(rest)?.match(/^\s*[{["][^\0-\b]*$/)?.[0] : jsonAfterSchema(octets); // a cut one does not parse
-  if (schemaOf(octets)) fill(json ?? hex(rest.subarray(0, PREVIEW_OCTETS)));
-  avroText(topic, schema, octets, PREVIEW_CHARACTERS).then(fill, () => null); // the open record says why
-  return content;
+/** A string without its quotes, and a time in the user's zone. */
+function fieldText(json) {
+  const text = stringOf(json);
+  return instantOf(text) === null ? text : time(instantOf(text));
+}
+
+/** Numbers by their value, before all else. */
+function orderOf(json) {
+  return json === null ? null : /^-?\d/.test(json) ? Number(json) : fieldText(json);
+}
+
+function keyLength(part, decoder) {
+  if (part === null) return 0;
+  if (needsStored(part, decoder)) return WIDEST;
+  const { text, octets, label = "", isMismatch } = decode(part, decoder);
+  return (octets ? 3 * octets.length : text.length) + (label ? label.length + 3 : 0) + (isMismatch ? 16 : 0);
 }

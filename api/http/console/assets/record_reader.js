@@ -4,6 +4,7 @@
 // position, at another node if need be, so that it lacks and repeats nothing.
 
 import { findNode } from "./connection.js";
+import { endOfValue } from "./json_text.js";
 import { call, RequestError, stream } from "./request.js";
 
 const PAGE_RECORDS = 200;
@@ -12,25 +13,52 @@ const ANSWER_BYTES = 8 * 1024 * 1024;
 const AT_ONCE = 4;
 const TOGETHER = 50; // partitions that one request reads
 const VALUE_BYTES = 4096;
-const LISTED = { format: "decoded", max_value_bytes: VALUE_BYTES };
+const INTERNAL = ["__consumer_offsets", "__transaction_state"];
+const DECODED = /\{"type":"(AVRO|JSONSCHEMA|PROTOBUF|JSON)","data":/g;
 const WINDOW_RECORDS = 2000;
 const WINDOW_GROWTH = 10;
 const PAUSE_MS = 500;
 const PASSING = [0, 429, 502, 503, 504]; // no node, a busy one, no leader, a proxy without a node: a stream tries again
 
-/** `{id, start, end, bytes}` of the committed records of each partition, or of one; a partition without a leader has no `end`. */
+/** The node decodes what has a schema, and the records of its own topics. */
+export const formatOf = (topic) => (INTERNAL.includes(topic) ? "decoded" : "schema");
+const listed = (topic) => ({ format: formatOf(topic), max_value_bytes: VALUE_BYTES });
+
+/**
+ * Parses an answer with records, or one record. JSON that the node has made of a key or value becomes text like that of
+ * other records, before its numbers can lose digits; `isDecoded` marks what the node has read with a schema.
+ */
+function parse(text) {
+  let quoted = "";
+  let at = 0;
+  for (let found; (found = DECODED.exec(text)); DECODED.lastIndex = at) {
+    const end = endOfValue(text, DECODED.lastIndex);
+    quoted += `${text.slice(at, found.index)}{"type":"STRING","decodedFrom":"${found[1]}","data":${JSON.stringify(text.slice(DECODED.lastIndex, end))}`;
+    at = end;
+  }
+  const answer = JSON.parse(quoted + text.slice(at));
+  const records = answer.records ?? answer.partition_data_list?.flatMap((part) => part.records ?? []) ?? [answer];
+  for (const part of records.flatMap(({ key, value }) => [key, value])) if (part?.schema_id !== undefined && !part.error) part.isDecoded = true;
+  return answer;
+}
+
+/** `{id, start, end, recordBytes}` of the committed records of each partition, or of one; a partition without a leader has no `end`. */
 export async function findPartitions(topic, only, signal) {
   const { data } = await call("listKafkaPartitions", { topic }, { signal });
   return data
     .filter((one) => only === null || one.partition_id === only)
-    .map((one) => ({ id: one.partition_id, start: one.log_start_offset, end: one.last_stable_offset ?? one.high_watermark, bytes: Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) }));
+    .map((one) => ({
+      id: one.partition_id,
+      start: one.log_start_offset,
+      end: one.last_stable_offset ?? one.high_watermark,
+      recordBytes: Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) / Math.max(1, one.high_watermark - one.log_start_offset),
+    }));
 }
 
 /** How many records of a partition make up its part of a page: fewer if they are large, which takes the node longer. */
 function shareOf(partition, partitions) {
   const each = Math.max(partitions.length > PAGE_RECORDS ? 1 : 5, Math.ceil(PAGE_RECORDS / partitions.length));
-  const recordBytes = partition.bytes / Math.max(1, partition.end - partition.start);
-  return Math.max(1, Math.min(each, Math.floor(PAGE_BYTES / partitions.length / recordBytes)));
+  return Math.max(1, Math.min(each, Math.floor(PAGE_BYTES / partitions.length / partition.recordBytes)));
 }
 
 /**
@@ -75,8 +103,7 @@ async function readTogether(topic, spans, signal) {
   const offsets = spans.map(({ id, next }) => ({ partition_id: id, offset: next }));
   const records = spans.reduce((sum, { next, end }) => sum + end - next, 0);
   const body = { offsets, max_poll_records: records, fetch_max_bytes: ANSWER_BYTES };
-  const answer = await call("consumeRecords", { topic, partition: "-", ...LISTED }, { body, signal, isRead: true });
-  for (const part of answer.partition_data_list) part.records?.forEach(asText);
+  const answer = await call("consumeRecords", { topic, partition: "-", ...listed(topic) }, { body, signal, isRead: true, parse });
   return answer.partition_data_list;
 }
 
@@ -113,31 +140,41 @@ async function readAll(groups, read, { add, onProgress }) {
   add(found);
 }
 
-async function readSome(topic, partition, place, signal) {
-  const page = await call("fetchRecords", { topic, partition, ...LISTED, ...place }, { signal });
-  page.records.forEach(asText);
-  return page;
+function readSome(topic, partition, place, signal) {
+  return call("fetchRecords", { topic, partition, ...listed(topic), ...place }, { signal, parse });
 }
 
 /** One record, whole; throws if it is not there. */
 export async function readRecord(topic, partition, offset, signal) {
-  const query = { topic, partition, offset, max_records: 1, format: "decoded" };
-  const record = (await call("fetchRecords", query, { signal })).records[0];
-  if (record?.offset !== offset) throw new RequestError(404, { message: `Partition ${partition} has no record at offset ${offset} now.` });
-  return asText(record);
+  const [record] = (await readSome(topic, partition, { offset, max_records: 1, max_value_bytes: null }, signal)).records;
+  if (record?.offset !== offset) throw noRecord(partition, offset);
+  return record;
+}
+
+const noRecord = (partition, offset) => new RequestError(404, { message: `Partition ${partition} has no record at offset ${offset} now.` });
+
+/** The same records with their stored bytes: whole, or as much as a list has. Neighbours take one request. */
+export async function readStored(topic, records, { signal, isWhole = true }) {
+  const isLacking = (record) => (isWhole && isCut(record)) || [record.key, record.value].some((part) => part?.isDecoded);
+  const found = new Map();
+  for (const [partition, lacking] of Map.groupBy(records.filter(isLacking), (record) => record.partition_id)) {
+    const offsets = lacking.map((record) => record.offset).sort((one, other) => one - other);
+    for (const [index, offset] of offsets.entries()) {
+      if (found.has(`${partition}:${offset}`)) continue;
+      let run = 1;
+      while (run < PAGE_RECORDS && offsets[index + run] === offset + run) run++;
+      const page = await readSome(topic, partition, { offset, max_records: run, format: "decoded", max_value_bytes: isWhole ? null : VALUE_BYTES }, signal);
+      if (page.records[0]?.offset !== offset) throw noRecord(partition, offset);
+      for (const record of page.records) found.set(`${partition}:${record.offset}`, record);
+    }
+  }
+  const plain = (part) => part && { type: part.type, data: part.data, size: part.size };
+  return records.map((one) => found.get(`${one.partition_id}:${one.offset}`) ?? { ...one, key: plain(one.key), value: plain(one.value) });
 }
 
 /** Whether a list has only the beginning of its key or value. */
 export function isCut(record) {
   return [record.key, record.value].some((part) => part?.size !== undefined);
-}
-
-/** JSON, as the node writes records of internal topics, becomes text like that of other records. */
-function asText(record) {
-  for (const part of [record.key, record.value]) {
-    if (part?.type === "JSON") Object.assign(part, { type: "STRING", data: JSON.stringify(part.data) });
-  }
-  return record;
 }
 
 /**
@@ -151,7 +188,7 @@ export async function follow({ topic, only, filter = {} }, positions, { signal, 
   for (;;) {
     const before = searched;
     const mine = new AbortController();
-    const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...LISTED };
+    const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...listed(topic) };
     if (only === null) delete query.partition;
     let ending = null;
     const onLines = (lines) => {
@@ -164,13 +201,12 @@ export async function follow({ topic, only, filter = {} }, positions, { signal, 
         if (line.event === "gap") onGap?.(line);
         if (line.event === "progress" || line.event === "end") onProgress?.((searched = before + line.searched_records), line);
       }
-      records.forEach(asText);
       if (left !== null) left -= records.length;
       if (records.length) onRecords(records);
       if (isDone()) mine.abort();
     };
     try {
-      await stream(operation, query, { signal: AbortSignal.any([signal, mine.signal]), onLines });
+      await stream(operation, query, { signal: AbortSignal.any([signal, mine.signal]), onLines, parse });
     } catch (error) {
       if (mine.signal.aborted && !signal.aborted) return;
       if (signal.aborted || !PASSING.includes(error.status)) throw error;

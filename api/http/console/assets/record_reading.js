@@ -4,24 +4,43 @@
 // `reader`: `{topic, query, signal}`, and what to call: `add(records)`, `onProgress(done, total, what?)` while it takes long,
 // `onFollow()` when new records are awaited, `onGap(error or null)`.
 
-import { filterOf } from "./record_query.js";
+import { filterOf, isBackwards } from "./record_query.js";
 import { findPartitions, follow, readBack, readOn, searchBack } from "./record_reader.js";
 import { call } from "./request.js";
 
 const FOUND_MAX = 200;
 const PENDING_MAX = 5000;
+const ASKED_AT_ONCE = 50;
 const STREAMED_MAX = 500; // partitions
 
 /** The way to read for a query. */
 export function readingFor(query) {
   if (query.live) return followRecords;
-  if (query.text === "") return browse;
-  return query.from === "newest" ? searchNewest : searchOn;
+  const read = query.text === "" ? browse : isBackwards(query) ? searchNewest : searchOn;
+  return query.from === "last" ? since(Math.max(0, Date.now() - 60_000 * query.at), read) : read;
 }
 
-async function browse({ topic, query, signal, ...calls }) {
-  const partitions = await findPartitions(topic, query.partition, signal);
-  const isBack = query.from === "newest";
+/** The same way for the records from a time on. Producers set the times, so older records may lie between them. */
+function since(sinceMs, read) {
+  return async ({ add, ...reader }) => {
+    const next = await read({ ...reader, sinceMs, add: (records) => add(records.filter((record) => record.timestamp >= sinceMs)) });
+    return next && since(sinceMs, next);
+  };
+}
+
+/** Lets the partitions begin at a time, if there is one. */
+async function narrow(topic, partitions, sinceMs, signal) {
+  const filled = sinceMs === undefined ? [] : partitions.filter((one) => one.end > one.start);
+  for (let first = 0; first < filled.length; first += ASKED_AT_ONCE) {
+    const move = async (one) => (one.start = await findStart(topic, one, { from: "time", at: sinceMs }, signal));
+    await Promise.all(filled.slice(first, first + ASKED_AT_ONCE).map(move));
+  }
+  return partitions;
+}
+
+async function browse({ topic, query, signal, sinceMs, ...calls }) {
+  const partitions = await narrow(topic, await findPartitions(topic, query.partition, signal), sinceMs, signal);
+  const isBack = isBackwards(query);
   const positions = partitions.map((one) => startIn(one, query));
   const silent = partitions.filter((one) => one.end === null).map((one) => one.id);
   if (silent.length) calls.onGap({ message: `The leader of partition ${silent.join(", ")} does not answer: its records are missing here.` });
@@ -36,7 +55,7 @@ async function browse({ topic, query, signal, ...calls }) {
 }
 
 function startIn(partition, { from, at }) {
-  if (from === "newest") return partition.end;
+  if (isBackwards({ from })) return partition.end;
   if (from === "oldest") return partition.start;
   if (from === "time") return { timestamp: at };
   return Math.min(partition.end, Math.max(partition.start, at));
@@ -49,8 +68,8 @@ async function findStreamed(topic, query, signal) {
   throw new Error(`${topic} has more than ${STREAMED_MAX} partitions: choose one of them to search or follow it.`);
 }
 
-async function searchNewest({ topic, query, signal, ...calls }) {
-  const partitions = await findStreamed(topic, query, signal);
+async function searchNewest({ topic, query, signal, sinceMs, ...calls }) {
+  const partitions = await narrow(topic, await findStreamed(topic, query, signal), sinceMs, signal);
   const positions = partitions.map((one) => one.end ?? "latest");
   const wanted = { topic, only: query.partition, filter: filterOf(query) };
 

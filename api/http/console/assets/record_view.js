@@ -1,102 +1,94 @@
-// One record: its key, value and headers, each as JSON, text or bytes.
+// One record: its key, value and headers. Key and value each have a decoder, and can be copied and saved as they are shown.
 
-import { avroText } from "./avro.js";
-import { copyButton } from "./clipboard.js";
-import { badge, choice, element, show } from "./elements.js";
-import { bytes, count, time } from "./format.js";
+import { copyButton, download } from "./clipboard.js";
+import { decode, DECODERS, needsStored } from "./decoders.js";
+import { badge, element, select, show } from "./elements.js";
+import { bytes, count, time, timeZone } from "./format.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
-import { fromBase64, hex, isJson, jsonAfterSchema, octetsOf, possibleSchemaOf, schemaOf, textOf, visible, withoutSchema } from "./octets.js";
+import { marked, matchesIn } from "./matches.js";
+import { attempt } from "./notices.js";
+import { fromBase64, hex, octetsOf, textOf, toBase64 } from "./octets.js";
+import { openSchemaOfRecord } from "./subject_view.js";
 
 const WRAPPED_MAX = 100_000;
 const LINE_MAX = 240;
 const HEX_BYTES = 16;
 
-/** `record` is whole. `actions`: more buttons. */
-export function createRecordView(topic, record, { onClose, actions }) {
+/** `record` is whole, and `stored()` returns a promise of it with its stored bytes. `actions`: more buttons. */
+export function createRecordView({ topic, query, display }, record, { stored, onClose, actions }) {
   const close = element("button", { type: "button", class: "plain", "aria-label": "Close", onclick: onClose }, "×");
-  const link = () => location.href;
+  const part = (title, place) =>
+    createPart(title, record[place], {
+      topic,
+      decoder: display[place],
+      stored: async () => (await stored())[place],
+      matchesOf: (text) => matchesIn(text, query, place),
+      fileName: `${topic}-${record.partition_id}-${record.offset}${place === "key" ? "-key" : ""}`,
+    });
+  const when = `${record.timestamp_type === "LOG_APPEND_TIME" ? "Appended " : ""}${time(record.timestamp)} ${timeZone.get() ?? ""}`;
   return element(
     "aside",
     { class: "record", "aria-label": "Record" },
-    element("div", { class: "page-head" }, element("h2", {}, `Partition ${record.partition_id}, offset ${count(record.offset)}`), close),
-    element(
-      "div",
-      { class: "toolbar" },
-      copyButton("Copy value", "Value", () => textOfPart(record.value)),
-      copyButton("Copy record", "Record", () => JSON.stringify(record)),
-      copyButton("Copy link", "Link", link),
-      actions,
-    ),
-    element(
-      "dl",
-      { class: "facts" },
-      element("dt", {}, record.timestamp_type === "LOG_APPEND_TIME" ? "Appended" : "Time"),
-      element("dd", {}, time(record.timestamp)),
-      element("dt", {}, "Topic"),
-      element("dd", {}, topic),
-    ),
-    createPart(topic, "Key", record.key),
-    record.headers.length > 0 && createHeaders(record.headers),
-    createPart(topic, "Value", record.value),
+    element("div", { class: "page-head" }, element("div", {}, element("h2", {}, `Partition ${record.partition_id}, offset ${count(record.offset)}`), element("small", {}, when)), close),
+    element("div", { class: "toolbar" }, copyButton("Copy record", "Record", async () => JSON.stringify(await stored())), copyButton("Copy link", "Link", () => location.href), actions),
+    part("Key", "key"),
+    record.headers.length > 0 && createHeaders(record.headers, query),
+    part("Value", "value"),
   );
 }
 
-/** The text to copy: that of the bytes, or else their base64. */
-function textOfPart(part) {
-  return part === null ? "" : part.data;
-}
-
-function createPart(topic, title, part) {
+function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }) {
   if (part === null) {
     const what = title === "Key" ? "none" : "none: a deletion, where the topic is compacted";
     return element("section", {}, element("div", { class: "toolbar" }, element("h2", {}, title), element("span", { class: "muted" }, what)));
   }
-  const octets = octetsOf(part);
-  const schema = schemaOf(octets);
-  const text = textOf(schema === null ? octets : withoutSchema(octets));
-  const json = text !== null && isJson(text) ? text : null;
-  const root = element("section", { class: title === "Value" && "value" });
-  const fill = (shown, found, why) => show(root, createViews(title, octets, shown, found, why));
-  const id = possibleSchemaOf(octets);
-  const isUnread = id && !jsonAfterSchema(octets);
-  const without = (why) => fill(schema, { text, json, isHexFirst: isUnread }, isUnread && schema && `Written with schema ${id}, but ${why}.`);
-  if (id) avroText(topic, id, octets).then((decoded) => fill(id, { text: decoded, json: decoded }), (error) => isUnread && without(error.message));
-  return without("that is not known yet");
-}
-
-/** `text` and `json`: null if the bytes are none. `why`: a line about them. */
-function createViews(title, octets, schema, { text, json, isHexFirst }, why) {
-  const views = {
-    json: json !== null && ["JSON", () => createJsonView(json)],
-    text: text !== null && ["Text", () => createTextView(text)],
-    hex: ["Hex", () => createHexView(octets)],
-  };
-  const names = Object.keys(views).filter((name) => views[name]);
-  const first = isHexFirst ? "hex" : names[0];
+  const facts = element("span", { class: "toolbar muted" });
   const place = element("div", { class: "content" });
-  const choose = (name) => show(place, views[name][1]());
-  const head = element(
-    "div",
-    { class: "toolbar" },
-    element("h2", {}, title),
-    element("span", { class: "muted" }, bytes(octets.length)),
-    schema !== null && badge(`schema ${schema}`),
-    element("span", { class: "spacer" }),
-    names.length > 1 && choice(`${title} as`, names.map((name) => [name, views[name][0]]), first, choose),
-  );
-  choose(first);
-  return [head, why && element("small", {}, why), place];
+  const chosen = select({ "aria-label": `${title} as`, onchange: showContent }, DECODERS, decoder);
+  let shown = null;
+
+  function showContent() {
+    const wanted = chosen.value;
+    copy.disabled = saving.disabled = true;
+    return attempt(place, async () => {
+      const source = needsStored(part, wanted) ? await stored() : part;
+      if (wanted !== chosen.value) return;
+      const { text, octets, isJson, label, problem } = (shown = decode(source, wanted));
+      copy.disabled = saving.disabled = false;
+      const sign = source.isDecoded ? element("button", { type: "button", class: "badge", onclick: () => openSchemaOfRecord(topic, source.schema_id) }, label) : label && badge(label);
+      show(facts, !source.isDecoded && bytes(octetsOf(source).length), sign);
+      const content = octets ? createHexView(octets) : isJson ? createJsonView(text, matchesOf(text)) : createTextView(text, matchesOf(text));
+      show(place, problem && element("small", { class: "warning-text" }, problem), content);
+    });
+  }
+
+  /** Text is saved as its stored bytes, which need not be UTF-8. */
+  async function save() {
+    if (shown.octets) download(`${fileName}.bin`, [shown.octets]);
+    else if (shown.isJson) download(`${fileName}.json`, [shown.text]);
+    else download(`${fileName}.txt`, [octetsOf(part.isDecoded ? await stored() : part)]);
+  }
+
+  const copy = copyButton("Copy", title, () => shown.text ?? toBase64(shown.octets));
+  const saving = element("button", { type: "button", "aria-label": `Download ${title.toLowerCase()}`, onclick: save }, "Download");
+  copy.setAttribute("aria-label", `Copy ${title.toLowerCase()}`);
+  showContent();
+  const head = element("div", { class: "toolbar" }, element("h2", {}, title), facts, element("div", { class: "actions" }, chosen, copy, saving));
+  return element("section", { class: title === "Value" && "value" }, head, place);
 }
 
-function createTextView(text) {
-  if (text.length <= WRAPPED_MAX) return element("pre", { class: "wrapped", tabindex: "0" }, visible(text));
-  const lines = [];
-  for (const line of text.split("\n")) {
-    for (let start = 0; start === 0 || start < line.length; start += LINE_MAX) lines.push(line.slice(start, start + LINE_MAX));
+function createTextView(text, matches) {
+  if (text.length <= WRAPPED_MAX) return element("pre", { class: "wrapped", tabindex: "0" }, marked(text, matches));
+  const lines = []; // [from, to]
+  let start = 0;
+  for (const { length } of text.split("\n")) {
+    for (let at = 0; at === 0 || at < length; at += LINE_MAX) lines.push([start + at, start + Math.min(length, at + LINE_MAX)]);
+    start += length + 1;
   }
-  const view = createLines("Text", (index) => element("div", {}, visible(lines[index]) || " "));
+  const view = createLines("Text", (index) => element("div", {}, marked(text, matches, ...lines[index])));
   view.setCount(lines.length);
+  if (matches.length) view.reveal(lines.findIndex(([, to]) => to > matches[0][0]));
   return view.root;
 }
 
@@ -112,17 +104,17 @@ function createHexView(octets) {
   return view.root;
 }
 
-function createHeaders(headers) {
-  const value = (header) => {
-    if (header.value === null) return element("span", { class: "muted" }, "null");
-    const octets = fromBase64(header.value);
-    const text = textOf(octets);
-    return text === null ? hex(octets) : visible(text);
+function createHeaders(headers, query) {
+  const valueOf = ({ name, value }) => {
+    if (value === null) return element("span", { class: "muted" }, "null");
+    const text = textOf(fromBase64(value));
+    return text === null ? hex(fromBase64(value)) : marked(text, matchesIn(text, query, "header", name));
   };
+  const nameOf = ({ name }) => marked(name, matchesIn(name, query, "header", name));
   return element(
     "section",
     {},
     element("h2", {}, "Headers"),
-    element("dl", { class: "facts mono" }, headers.map((header) => [element("dt", {}, visible(header.name)), element("dd", {}, value(header))])),
+    element("dl", { class: "facts mono" }, headers.map((header) => [element("dt", {}, nameOf(header)), element("dd", {}, valueOf(header))])),
   );
 }

@@ -26,17 +26,18 @@ export class RequestError extends Error {
 
 /**
  * `call("getKafkaTopic", {topic})` returns the answer. Parameters that the path does not name are the query, without
- * those that are null. A body is sent as JSON. `isRead`: it changes nothing, and is sent again if a node goes away.
+ * those that are null. A body is sent as JSON, unless it is text already. `parse` reads the answer.
+ * `isRead`: it changes nothing, and is sent again if a node goes away.
  */
-export async function call(operation, parameters = {}, { body, signal, isRead } = {}) {
+export async function call(operation, parameters = {}, { body, signal, isRead, parse = JSON.parse } = {}) {
   const timeout = AbortSignal.timeout(ANSWER_MS);
   const response = await send(operation, parameters, { body, isRead, signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
   const text = await response.text();
-  return text ? JSON.parse(text) : null;
+  return text ? parse(text) : null;
 }
 
 /** Calls `onLines` with the JSON objects of an answer that may have no end, as they come. */
-export async function stream(operation, parameters, { signal, onLines }) {
+export async function stream(operation, parameters, { signal, onLines, parse }) {
   const response = await send(operation, parameters, { signal, accept: "application/x-ndjson" });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let pieces = [];
@@ -49,7 +50,7 @@ export async function stream(operation, parameters, { signal, onLines }) {
     if (lines.length === 1) continue; // a long record comes in many pieces
     lines[0] = pieces.join("");
     pieces = [lines.pop()];
-    onLines(lines.filter(Boolean).map((line) => JSON.parse(line)));
+    onLines(lines.filter(Boolean).map((line) => parse(line)));
     if (performance.now() - pausedAt > WORK_MS) {
       await new Promise((resolve) => setTimeout(resolve)); // the page stays quick; the node waits
       pausedAt = performance.now();
@@ -82,7 +83,7 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   const address = addressOf(operation, parameters);
   const headers = { Accept: accept, ...loginHeaders(login.get().authorization) };
   if (body !== undefined) headers["Content-Type"] = "application/json";
-  const options = { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) };
+  const options = { method, headers, signal, body: typeof body === "object" ? JSON.stringify(body) : body };
   const patientUntil = performance.now() + ELECTION_MS;
   for (let tries = knownNodes().length + 2; ; tries--) {
     const node = connection.get().node ?? (await findNode());

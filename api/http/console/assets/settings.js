@@ -70,7 +70,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
     return element(
       "tr",
       {},
-      element("th", { scope: "row" }, element("code", {}, one.name)),
+      element("th", { scope: "row" }, element("code", {}, one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")]))),
       element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source),
       element("td", { class: "wide muted" }, prose(one.documentation), one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning)),
       element("td", { class: "end" }, !one.is_read_only && element("button", { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit }, "Change")),
@@ -130,6 +130,6 @@ function valueText(name, value) {
   const number = Number(value);
   if (value === null || value === "" || !Number.isInteger(number) || number < 1000) return value ?? "";
   if (number >= Number.MAX_SAFE_INTEGER) return "no limit";
-  if (name.endsWith(".ms")) return `${value} (${duration(number)})`;
-  return name.endsWith("bytes") ? `${value} (${bytes(number)})` : value;
+  if (name.endsWith(".ms")) return `${value} (${duration(number).replace(" ", "\u00a0")})`;
+  return name.endsWith("bytes") ? `${value} (${bytes(number).replace(" ", "\u00a0")})` : value;
 }

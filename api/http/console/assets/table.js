@@ -29,6 +29,7 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
     element("thead", {}, element("tr", {}, heads)),
     body,
   );
+  table.style.setProperty("--least", `calc(${columns.map((column) => column.width ?? "90px").join(" + ")})`);
   const root = element("div", { class: "table", onscroll: () => schedule() }, table);
 
   let given = null;

@@ -4,10 +4,11 @@ import { element, show } from "./elements.js";
 import { count } from "./format.js";
 import { announce, attempt, errorNotice } from "./notices.js";
 import { produce } from "./produce_form.js";
+import { addressOfDisplay, createDisplayBar, readDisplay } from "./record_display.js";
 import { openExport } from "./record_export.js";
 import { createRecordList } from "./record_list.js";
 import { addressOfQuery, createQueryBar, readQuery } from "./record_query.js";
-import { findPartitions, isCut, readRecord } from "./record_reader.js";
+import { findPartitions, isCut, readRecord, readStored } from "./record_reader.js";
 import { readingFor } from "./record_reading.js";
 import { createRecordView } from "./record_view.js";
 
@@ -22,19 +23,35 @@ async function openMessages(root, route, topic, signal) {
   const partitions = await findPartitions(topic, null, signal);
   const query = readQuery(route.query);
   if (!partitions.some((one) => one.id === query.partition)) query.partition = null;
-  const list = createRecordList(topic, partitions, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
+  const display = readDisplay(topic, route.query);
+  const page = { topic, partitions, query, display, signal };
+  const list = createRecordList(page, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
   const place = element("div", { class: "split" }, list.root);
   const reading = createReading(topic, query, list, signal);
   const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) }, "Live");
   const save = element("button", { type: "button", onclick: () => openExport(topic, query, list.records(), signal) }, "Export");
-  const bar = createQueryBar(partitions, query, change);
+  const bar = createQueryBar(partitions, query, change, signal);
   bar.append(element("div", { class: "actions" }, live, save, element("button", { type: "button", class: "primary", onclick: () => write(null) }, "Produce")));
-  show(root, bar, reading.problem, place, reading.status);
+  const displayBar = createDisplayBar(topic, display, { fields: list.fields, onChange: redraw });
+  show(root, bar, element("div", { class: "toolbar" }, reading.status, displayBar), reading.problem, place);
+  route.keep(addressOfDisplay(display));
+
+  function redraw() {
+    route.keep(addressOfDisplay(display));
+    list.redraw();
+    showRecordOfAddress();
+  }
+
+  function showRecordOfAddress() {
+    const [partition, offset] = (route.query.get("record") ?? "").split(":").map(Number);
+    if (offset >= 0) showRecord(partition, offset, null);
+  }
 
   function change(next) {
     Object.assign(query, next);
     live.setAttribute("aria-pressed", String(query.live));
     route.keep(addressOfQuery(query));
+    showBeside(null);
     reading.start();
   }
 
@@ -48,8 +65,10 @@ async function openMessages(root, route, topic, signal) {
     const panel = element("aside", { class: "record" });
     const load = async () => {
       const record = known ?? (await readRecord(topic, partition, offset, signal));
-      const again = element("button", { type: "button", onclick: () => write(record) }, "Produce again");
-      const view = createRecordView(topic, record, { onClose: closeRecord, actions: [again] });
+      const stored = async () => (await readStored(topic, [record], { signal }))[0];
+      const onAgain = () => stored().then((bytes) => write(record, bytes), (error) => announce(error.message, "bad"));
+      const again = element("button", { type: "button", onclick: onAgain }, "Produce again");
+      const view = createRecordView(page, record, { stored, onClose: closeRecord, actions: [again] });
       if (panel.isConnected) panel.replaceWith(view); // else another record was opened meanwhile
     };
     showBeside(panel);
@@ -68,16 +87,15 @@ async function openMessages(root, route, topic, signal) {
     list.root.querySelector("table").focus({ preventScroll: true });
   }
 
-  async function write(like) {
-    const receipt = await produce(topic, partitions, like);
+  async function write(like, stored) {
+    const receipt = await produce(topic, partitions, like, stored);
     if (!receipt) return;
     announce(receipt.text);
     if (!query.live) reading.start();
   }
 
   place.addEventListener("keydown", (event) => event.key === "Escape" && place.children.length > 1 && closeRecord());
-  const [partition, offset] = (route.query.get("record") ?? "").split(":").map(Number);
-  if (offset >= 0) showRecord(partition, offset, null);
+  showRecordOfAddress();
   reading.start();
 }
 
@@ -94,7 +112,7 @@ function createReading(topic, query, list, signal) {
   const listed = (number = list.records().length) => `${count(number)} ${number === 1 ? "record" : "records"}`;
 
   const calls = {
-    add: (records) => list.add(records, query),
+    add: (records) => list.add(records),
     onGap: (gap) => show(problem, gap && errorNotice(gap)),
     onFollow() {
       stop.hidden = bar.hidden = true;
@@ -124,10 +142,10 @@ function createReading(topic, query, list, signal) {
       if (!ending.aborted) show(problem, errorNotice(error, () => run(read)));
     }
     if (!isCurrent()) return;
-    list.add([], query); // which says if there is none
+    list.add([]); // which says if there is none
     bar.hidden = stop.hidden = true;
     next.hidden = more === null;
-    const none = `No match in ${listed(searched)}${query.filter === "json" ? " (fields are found only in JSON)" : ""}`;
+    const none = `No match in ${listed(searched)}${query.filter === "json" ? " (only JSON and values with a schema have fields)" : ""}`;
     text.textContent = `${searched && !list.records().length ? none : listed()}${ending.aborted ? ", stopped" : ""}`;
   }
 
@@ -136,6 +154,6 @@ function createReading(topic, query, list, signal) {
     run(readingFor(query));
   }
 
-  const status = element("div", { class: "toolbar status" }, bar, text, element("span", { class: "spacer" }), stop, next);
+  const status = element("div", { class: "toolbar status" }, bar, text, stop, next);
   return { start, problem, status };
 }

@@ -1,4 +1,4 @@
-// One topic: its figures, and a tab each for its messages, consumers, partitions and settings.
+// One topic: its figures, and a tab each for its messages, consumers, partitions, schemas and settings.
 //
 // A tab is a function of `{topic, route, partitions}` that returns `{root, end}`. `partitions` is a store of the
 // topic's partitions, and has `reload()`.
@@ -15,6 +15,7 @@ import { deleteTopic, emptyTopic } from "./topic_changes.js";
 import { createConsumersTab } from "./topic_consumers.js";
 import { createMessagesTab } from "./topic_messages.js";
 import { createPartitionsTab, troubleBadge } from "./topic_partitions.js";
+import { createSchemaTab } from "./topic_schemas.js";
 import { copyBadge, mirroredCluster } from "./topics.js";
 
 const PARTITIONS_MS = 5000;
@@ -23,6 +24,7 @@ const TABS = new Map([
   ["messages", ["Messages", createMessagesTab]],
   ["consumers", ["Consumers", createConsumersTab]],
   ["partitions", ["Partitions", createPartitionsTab]],
+  ["schema", ["Schema", createSchemaTab]],
   ["settings", ["Settings", createSettingsTab]],
 ]);
 

@@ -35,7 +35,7 @@ function openList(root, route) {
     empty: "No topic to show",
     onOpen: ({ topic_name }) => route.go(topicAddress(topic_name)),
     columns: [
-      { title: "Topic", cell: nameCell, order: (topic) => topic.topic_name },
+      { title: "Topic", cell: nameCell, class: "has-dots", order: (topic) => topic.topic_name },
       { title: "Partitions", cell: (topic) => count(topic.partitions_count), isNumber: true, isWide: true, width: "90px", order: (topic) => topic.partitions_count },
       { title: "Replicas", cell: (topic) => count(topic.replication_factor), isNumber: true, isWide: true, width: "80px", order: (topic) => topic.replication_factor },
       { title: "Messages/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Written in the last half minute" },

@@ -1,0 +1,74 @@
+// How the list shows records: the decoders of key and value, fields as columns, and the time zone.
+//
+// The address has decoders and columns, so that it can be shared; the browser remembers them for each topic.
+
+import { HOME } from "./addresses.js";
+import { DECODERS } from "./decoders.js";
+import { openForm } from "./dialog.js";
+import { element, searchBox, select } from "./elements.js";
+import { timeZone } from "./format.js";
+import { visible } from "./octets.js";
+
+const NAMES = ["key_as", "value_as", "column"];
+const storageKey = (topic) => `kraft.display ${HOME} ${topic}`;
+
+/** Returns `{key, value, columns}`: two names of `DECODERS`, and the paths of fields. */
+export function readDisplay(topic, address) {
+  const given = NAMES.some((name) => address.has(name)) ? address : new URLSearchParams(localStorage.getItem(storageKey(topic)) ?? "");
+  const decoder = (name) => DECODERS.find(([one]) => one === given.get(name))?.[0] ?? "auto";
+  return { key: decoder("key_as"), value: decoder("value_as"), columns: given.getAll("column") };
+}
+
+export function addressOfDisplay({ key, value, columns }) {
+  return { key_as: key === "auto" ? [] : [key], value_as: value === "auto" ? [] : [value], column: columns };
+}
+
+function remember(topic, display) {
+  const kept = new URLSearchParams(Object.entries(addressOfDisplay(display)).flatMap(([name, values]) => values.map((one) => [name, one])));
+  kept.size ? localStorage.setItem(storageKey(topic), kept) : localStorage.removeItem(storageKey(topic));
+}
+
+/** The controls, which change `display` and then call `onChange`. `fields()` returns the paths that the records have. */
+export function createDisplayBar(topic, display, { fields, onChange }) {
+  function change(next) {
+    remember(topic, Object.assign(display, next));
+    onChange();
+  }
+
+  function changeZone({ target }) {
+    timeZone.set(target.value || null);
+    onChange();
+  }
+
+  async function chooseColumns() {
+    const columns = await askForColumns(display.columns, fields());
+    if (columns) change({ columns });
+  }
+
+  const labelled = (text, control) => element("label", { class: "check muted" }, text, control);
+  const decoder = (name) => select({ "aria-label": `Decoder of ${name}s`, onchange: ({ target }) => change({ [name]: target.value }) }, DECODERS, display[name]);
+  const zones = [["", "Local time"], ...new Set(["UTC", ...Intl.supportedValuesOf("timeZone")])];
+  const controls = element(
+    "div",
+    { class: "actions display" },
+    labelled("Key", decoder("key")),
+    labelled("Value", decoder("value")),
+    select({ "aria-label": "Time zone", class: "zones", onchange: changeZone }, zones, timeZone.get() ?? ""),
+    element("button", { type: "button", onclick: chooseColumns }, "Columns"),
+  );
+  const toggle = ({ target }) => target.setAttribute("aria-expanded", controls.classList.toggle("is-open"));
+  return [element("button", { type: "button", class: "narrow", "aria-expanded": "false", onclick: toggle }, "Display"), controls];
+}
+
+/** Returns the chosen paths, in the order of the choice; null if the dialog was closed. */
+async function askForColumns(before, found) {
+  const chosen = new Set(before);
+  const labels = [...new Set([...before, ...found])].map((path) => {
+    const onchange = ({ target }) => (target.checked ? chosen.add(path) : chosen.delete(path));
+    return element("label", { class: "check mono" }, element("input", { type: "checkbox", checked: chosen.has(path), onchange }), visible(path));
+  });
+  const search = searchBox("Search fields", "", () => labels.forEach((one) => (one.hidden = !one.textContent.toLowerCase().includes(search.value.toLowerCase()))));
+  const none = element("p", { class: "muted" }, "The values in the list have no fields: they are not JSON, and not written with a schema.");
+  const fields = labels.length ? [search, element("div", { class: "checks" }, labels)] : none;
+  return (await openForm({ title: "Fields as columns", fields, action: "Show", submit: () => null })) ? [...chosen] : null;
+}

@@ -1,0 +1,123 @@
+// One subject: each of its versions, the differences between two, and its level of compatibility.
+
+import { subjectAddress } from "./addresses.js";
+import { copyButton } from "./clipboard.js";
+import { confirmDeed, openForm } from "./dialog.js";
+import { createDifferences } from "./differences.js";
+import { element, field, select, show } from "./elements.js";
+import { tiles } from "./figures.js";
+import { count, time } from "./format.js";
+import { isJson } from "./json_text.js";
+import { createJsonView } from "./json_view.js";
+import { createLines } from "./lines.js";
+import { announce, attempt } from "./notices.js";
+import { visible } from "./octets.js";
+import { call } from "./request.js";
+import { comparedText, registerSchema, schemaText, TYPES } from "./schema_form.js";
+
+const LEVELS = {
+  BACKWARD: "Consumers with a new version can read what the version before wrote. Upgrade consumers first.",
+  FORWARD: "Consumers with the version before can read what a new version writes. Upgrade producers first.",
+  FULL: "Both backward and forward. Upgrade in any order.",
+  NONE: "New versions are not checked.",
+};
+const PROTO_TOKEN = /(\/\/.*)|("(?:[^"\\]|\\.)*")|(\b\d+\b)|(^\s*(?:syntax|edition|package|import|option|message|enum|oneof|repeated|optional|required|reserved|service|rpc)\b)/g;
+const PROTO_COLOURS = ["muted", "json-text", "json-word", "json-key"];
+
+/** The address has the `version`, and the one that it is compared `against`. `onDelete` runs when no version is left. */
+export function createSubjectView(subject, route, signal, { onDelete }) {
+  const root = element("div", { class: "tab" });
+  const ask = (operation, parameters, body) => call(operation, { subject, ...parameters }, { signal, body });
+  let loads = 0;
+
+  function load(changes = {}) {
+    const mine = ++loads;
+    route.keep(changes);
+    return attempt(root, async () => {
+      const [versions, { compatibilityLevel }] = await Promise.all([ask("listSubjectVersions"), ask("getSubjectConfig", { defaultToGlobal: true })]);
+      const [version, against] = [route.query.get("version") ?? versions.at(-1), route.query.get("against")];
+      const [shown, other] = await Promise.all([ask("getSubjectVersion", { version }), against && ask("getSubjectVersion", { version: against })]);
+      if (mine !== loads || signal.aborted) return;
+      const focused = root.contains(document.activeElement) && document.activeElement.name;
+      const content = other ? createDifferences(comparedText(other), comparedText(shown)) : createSchemaView(shown);
+      show(root, toolbarOf(versions, shown, other), figuresOf(shown, versions, compatibilityLevel), referencesOf(shown), element("div", { class: "content schema" }, content));
+      if (focused) root.querySelector(`[name=${focused}]`)?.focus();
+    });
+  }
+
+  function toolbarOf(versions, shown, other) {
+    const options = (text) => versions.toReversed().map((one) => [one, `${text} ${one}${one === versions.at(-1) ? " (latest)" : ""}`]);
+    const button = (text, onclick, kind) => element("button", { type: "button", class: kind, onclick }, text);
+    const onVersion = ({ target }) => load({ version: target.value, against: other && versions[versions.indexOf(Number(target.value)) - 1] });
+
+    async function register() {
+      const latest = shown.version === versions.at(-1) ? shown : await ask("getSubjectVersion", { version: "latest" });
+      const made = await registerSchema({ subject, like: shown, latest });
+      if (made) load({ version: made.version, against: null });
+    }
+
+    async function remove() {
+      const text = "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
+      if (!(await confirmDeed({ title: `Delete version ${shown.version} of ${visible(subject)}`, text, action: "Delete version", submit: () => ask("deleteSubjectVersion", { version: shown.version }) }))) return;
+      announce(`Version ${shown.version} is deleted.`);
+      versions.length > 1 ? load({ version: null, against: null }) : onDelete();
+    }
+
+    return element(
+      "div",
+      { class: "toolbar" },
+      select({ name: "version", "aria-label": "Version", onchange: onVersion }, options("Version"), shown.version),
+      versions.length > 1 && select({ name: "against", "aria-label": "Compare with", onchange: ({ target }) => load({ against: target.value }) }, [["", "Compare with…"], ...options("Changes from").filter(([one]) => one !== shown.version)], other?.version ?? ""),
+      element("div", { class: "actions" }, copyButton("Copy", "Schema", () => schemaText(shown)), button("Delete version", remove), button("New version", register, "primary")),
+    );
+  }
+
+  function figuresOf(shown, versions, level) {
+    async function changeLevel() {
+      const meaning = element("span");
+      const explain = () => show(meaning, LEVELS[chosen.value.split("_")[0]], chosen.value.includes("_") && " This holds for all earlier versions, not only the last.");
+      const chosen = select({ onchange: explain }, Object.keys(LEVELS).flatMap((one) => (one === "NONE" ? one : [one, `${one}_TRANSITIVE`])), level);
+      explain();
+      const submit = () => ask("updateSubjectConfig", {}, { compatibility: chosen.value });
+      if (await openForm({ title: `Compatibility of ${visible(subject)}`, fields: field("Level", chosen, meaning), action: "Save", submit })) load();
+    }
+
+    return tiles([
+      ["Type", TYPES.get(shown.schemaType)],
+      ["Schema id", String(shown.id), "Records name their schema by it"],
+      ["Versions", count(versions.length)],
+      ["Registered", time(shown.ts).slice(0, 16)],
+      ["Compatibility", element("button", { type: "button", class: "link", onclick: changeLevel }, level), LEVELS[level.split("_")[0]]],
+    ]);
+  }
+
+  load();
+  return root;
+}
+
+/** Shows the schema that a record names, which may be of a foreign registry. */
+export function openSchemaOfRecord(topic, id) {
+  const place = element("div", { class: "content is-tall" });
+  attempt(place, async () => {
+    const { schema, schema_type } = await call("getKraftRecordSchema", { topic, schema_id: id });
+    show(place, createSchemaView({ schema, schemaType: schema_type }));
+  });
+  openForm({ title: `Schema ${id}`, fields: place, isWide: true });
+}
+
+function referencesOf({ references }) {
+  const line = ({ name, subject, version }) => [element("dt", {}, "Refers to ", element("code", {}, visible(name))), element("dd", {}, element("a", { href: subjectAddress(subject, version) }, `${visible(subject)}, version ${version}`))];
+  return references?.length > 0 && element("dl", { class: "facts" }, references.map(line));
+}
+
+function createSchemaView({ schema, schemaType }) {
+  if (schemaType !== "PROTOBUF" && isJson(schema)) return createJsonView(schema);
+  const lines = schema.split(/\r?\n/);
+  const view = createLines("Schema", (index) => {
+    const parts = visible(lines[index]).split(PROTO_TOKEN); // the text between tokens, then each group
+    const colourOf = (at) => PROTO_COLOURS[(at % (PROTO_COLOURS.length + 1)) - 1];
+    return element("div", {}, parts.map((part, at) => (part && colourOf(at) ? element("span", { class: colourOf(at) }, part) : part)));
+  });
+  view.setCount(lines.length);
+  return view.root;
+}
