@@ -11,9 +11,11 @@ Every client has a driver (`drivers/`) in its own language with the same calls, 
     ends            topic, partition -> [earliest, latest]
     offset_for_time topic, partition, timestamp -> offset
     join            group, topics, strategy, session_timeout_ms -> None: this process is a member from now on,
-                    and reads committed records
+                    and reads committed records; the strategy "consumer" is KIP-848, in the clients that have it
+    copy            group, topics, topic, transactional_id, timeout_ms -> None: in those clients, copies the values of
+                    `topics` to `topic` in transactions from now on; an error ends the process
     state           -> {"assignment": [[topic, partition], ...], "records": those since the last call}
-    commit          -> None: the positions of all records that `state` has returned
+    commit          -> None: the positions of all records that `state` has returned, in its partitions
     leave           -> None
     work            group, topic, file -> None: this process is a share consumer from now on, and appends lines
                     "EVENT VALUE PID TIME_MS" to the file, with the events got, done and accepted

@@ -80,7 +80,7 @@ def _npm_install(folder: Path) -> None:
 
 def _franz_go() -> list[str]:
     folder = _installed(
-        "franz-go", ["go.mod", "go.sum", "main.go", "transactions.go", "work.go"], _go_build, needs=("go",)
+        "franz-go", ["go.mod", "go.sum", "main.go", "copy.go", "transactions.go", "work.go"], _go_build, needs=("go",)
     )
     return [str(folder / "driver")]
 

@@ -6,7 +6,9 @@ import sys
 import pytest
 
 from tests.clients.installation import MissingError, environment_of, java_tools
+from tests.clients.members import PATIENCE_S, Member, new_group
 from tests.faults.network import setting
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
@@ -18,6 +20,7 @@ TOOLS = {
     "kafka-console-producer": "org.apache.kafka.tools.ConsoleProducer",
     "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    "kafka-groups": "org.apache.kafka.tools.GroupsCommand",
 }
 
 
@@ -117,3 +120,13 @@ def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
         assert [1, 2, 3] == [voter["node_id"] for voter in cluster[1].quorum()["voters"]]
     finally:
         cluster.kraft("quorum", "keep", "3")
+
+
+def test_a_group_of_kip_848_is_listed_and_described(run, clients, topics):
+    topic, group = topics.new(partitions=2), new_group()
+    member = Member(clients.another("confluent-kafka"), group, topic, strategy="consumer")
+    wait_until(member.look, "it has its partitions", timeout_s=PATIENCE_S)
+    assert group in run("kafka-groups", "--list", "--group-type", "consumer")
+    assert group in run("kafka-consumer-groups", "--list", "--type", "consumer")
+    assert "uniform" in run("kafka-consumer-groups", "--describe", "--group", group, "--state")
+    assert topic in run("kafka-consumer-groups", "--describe", "--group", group, "--members", "--verbose")

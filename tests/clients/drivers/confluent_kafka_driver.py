@@ -11,6 +11,8 @@ from driver_loop import REQUEST_S, Driver, decoded, record_fields, serve
 
 
 class ConfluentDriver(Driver):
+    copies_to = ""
+
     def start(self, bootstrap: str, login: dict[str, str] | None) -> dict[str, str]:
         self.common = {"bootstrap.servers": bootstrap, "topic.metadata.refresh.interval.ms": 2000}
         if login is not None:
@@ -111,22 +113,35 @@ class ConfluentDriver(Driver):
     # -- a member of a group
 
     def join(self, group: str, topics: list[str], strategy: str, session_timeout_ms: int) -> None:
+        classic = {"session.timeout.ms": session_timeout_ms, "heartbeat.interval.ms": 500} | {
+            "partition.assignment.strategy": "cooperative-sticky" if strategy == "cooperative" else strategy
+        }
         self.member = Consumer(
             self.common
             | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
-            | {"session.timeout.ms": session_timeout_ms, "heartbeat.interval.ms": 500}
-            | {"partition.assignment.strategy": "cooperative-sticky" if strategy == "cooperative" else strategy}
+            | ({"group.protocol": "consumer"} if strategy == "consumer" else classic)
         )
         self.records: list[Any] = []
         self.positions: dict[tuple[str, int], int] = {}
         self.member.subscribe(topics)
         self.is_member = True
 
+    def copy(self, group: str, topics: list[str], topic: str, transactional_id: str, timeout_ms: int) -> None:
+        self.init_transactions(topic, transactional_id, timeout_ms)
+        self.join(group, topics, "consumer", 0)
+        self.copies_to = topic
+
     def poll(self) -> None:
         for message in self.member.consume(500, 0.05):
             if message.error() is None:
                 self.records.append(_record(message))
                 self.positions[message.topic(), message.partition()] = message.offset() + 1
+        if self.copies_to and self.records:
+            self.begin(self.copies_to)
+            self.write(self.copies_to, self.copies_to, [record | {"p": -1} for record in self.records])
+            self.send_offsets(self.copies_to)
+            self.end(self.copies_to, commit=True)
+            self.records, self.positions = [], {}
 
     def state(self) -> Any:
         records, self.records = self.records, []
@@ -134,7 +149,8 @@ class ConfluentDriver(Driver):
         return {"assignment": sorted(assignment), "records": records}
 
     def commit(self) -> None:
-        offsets = [TopicPartition(*key, offset) for key, offset in self.positions.items()]
+        own = {(one.topic, one.partition) for one in self.member.assignment()}
+        offsets = [TopicPartition(*key, offset) for key, offset in self.positions.items() if key in own]
         self.member.commit(offsets=offsets, asynchronous=False)
 
     def leave(self) -> None:

@@ -256,9 +256,13 @@ func (d *driver) join(c call) (any, error) {
 	if c.Strategy == "cooperative" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
+	var protocol kgo.Opt = kgo.Balancers(balancer)
+	if c.Strategy == "consumer" {
+		protocol = kgo.ServerSideBalancer()
+	}
 	client, err := d.memberClient(
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumerGroup(c.Group), kgo.ConsumeTopics(c.Topics...), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
+		kgo.ConsumerGroup(c.Group), kgo.ConsumeTopics(c.Topics...), protocol, kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.SessionTimeout(time.Duration(c.SessionTimeoutMs)*time.Millisecond),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { m.assign(got, true) }),
@@ -285,6 +289,7 @@ func (m *member) assign(changed map[string][]int32, have bool) {
 				m.assigned[topic][partition] = true
 			} else {
 				delete(m.assigned[topic], partition)
+				delete(m.positions[topic], partition)
 			}
 		}
 	}
@@ -463,6 +468,8 @@ func (d *driver) answer(c call) (any, error) {
 		return d.offsetForTime(ctx, c)
 	case "join":
 		return d.join(c)
+	case "copy":
+		return nil, d.copy(c)
 	case "state":
 		return d.member.state()
 	case "commit":

@@ -54,6 +54,7 @@ public class Driver {
 
     private Map<String, Object> common;
     private Admin admin;
+    private String copiesTo;
     private KafkaConsumer<byte[], byte[]> member;
     private List<Object> records = new ArrayList<>();
     private final Map<TopicPartition, OffsetAndMetadata> positions = new HashMap<>();
@@ -117,8 +118,9 @@ public class Driver {
             case "ends": return ends(new TopicPartition(topic, partition));
             case "offset_for_time": return offsetForTime(new TopicPartition(topic, partition), call.get("timestamp").asLong());
             case "join": return join(call);
+            case "copy": return copy(call);
             case "state": return state();
-            case "commit": member.commitSync(positions); return null;
+            case "commit": positions.keySet().retainAll(member.assignment()); member.commitSync(positions); return null;
             case "leave": member.close(); member = null; return null;
             default: return administer(call, topic, partition);
         }
@@ -238,19 +240,45 @@ public class Driver {
     }
 
     private Object join(JsonNode call) {
-        String assignor = call.get("strategy").asText().equals("cooperative")
+        String assignor = call.path("strategy").asText().equals("cooperative")
             ? "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"
             : "org.apache.kafka.clients.consumer.RangeAssignor";
-        member = consumer("group.id", call.get("group").asText(), "auto.offset.reset", "earliest", "enable.auto.commit", false,
-            "session.timeout.ms", call.get("session_timeout_ms").asInt(), "heartbeat.interval.ms", 500,
-            "partition.assignment.strategy", assignor, "isolation.level", "read_committed");
+        List<Object> settings = new ArrayList<>(List.of("group.id", call.get("group").asText(), "auto.offset.reset", "earliest",
+            "enable.auto.commit", false, "isolation.level", "read_committed"));
+        settings.addAll(call.path("strategy").asText("consumer").equals("consumer")
+            ? List.of("group.protocol", "consumer")
+            : List.of("session.timeout.ms", call.get("session_timeout_ms").asInt(), "heartbeat.interval.ms", 500,
+                "partition.assignment.strategy", assignor));
+        member = consumer(settings.toArray());
         List<String> topics = new ArrayList<>();
         call.get("topics").forEach(one -> topics.add(one.asText()));
         member.subscribe(topics);
         return null;
     }
 
+    private Object copy(JsonNode call) {
+        copiesTo = call.get("topic").asText();
+        Map<String, Object> config = with("transactional.id", call.get("transactional_id").asText(),
+            "transaction.timeout.ms", call.get("timeout_ms").asInt());
+        producers.put(copiesTo, new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer()));
+        producers.get(copiesTo).initTransactions();
+        return join(call);
+    }
+
+    private void copySome(KafkaProducer<byte[], byte[]> producer) {
+        var read = member.poll(Duration.ofMillis(50));
+        if (read.isEmpty()) return;
+        producer.beginTransaction();
+        for (ConsumerRecord<byte[], byte[]> one : read) producer.send(new ProducerRecord<>(copiesTo, one.value()));
+        producer.sendOffsetsToTransaction(read.nextOffsets(), member.groupMetadata());
+        producer.commitTransaction();
+    }
+
     private void poll() {
+        if (copiesTo != null) {
+            copySome(producers.get(copiesTo));
+            return;
+        }
         for (ConsumerRecord<byte[], byte[]> one : member.poll(Duration.ofMillis(50))) {
             records.add(record_fields(one));
             positions.put(new TopicPartition(one.topic(), one.partition()), new OffsetAndMetadata(one.offset() + 1));
