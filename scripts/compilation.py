@@ -88,6 +88,7 @@ MODULES: Final = (
     "wire.connection",
     "wire.frames",
     "wire.record_batch",
+    "wire.record_prefixes",
     "wire.records",
 )
 """What a produce, a fetch and a follower's round run through. Each further module makes the build slower."""

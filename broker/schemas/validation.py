@@ -22,7 +22,8 @@ from schemas.framing import PREFIX_BYTES, SchemaKey, frame_of, name_of
 from schemas.subjects import subject_of
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
 from wire.record_batch import Buffer, Record, RecordBatch
-from wire.records import TooManyHeadersError
+from wire.record_prefixes import prefixes_of
+from wire.records import TIMESTAMP_MAX, TooManyHeadersError
 
 WAIT_S: Final = 5.0
 """For the registry; clients give up on a request after 30 s."""
@@ -37,9 +38,8 @@ _headers_of: Final = attrgetter("headers")
 class Validation(NamedTuple):
     """What a topic demands of its records."""
 
-    topic: str
-    parts: tuple[bool, ...]
-    """For each part of a record that is checked, whether it is the key."""
+    parts: dict[bool, str]
+    """The subjects of the parts of a record that are checked, by whether the part is the key."""
     checks_payloads: bool
 
 
@@ -47,8 +47,9 @@ def validation_of(topic: Topic) -> Validation | None:
     configs = topic.configs
     if KEY_VALIDATION not in configs and VALUE_VALIDATION not in configs:
         return None
-    parts = tuple(name == KEY_VALIDATION for name in (KEY_VALIDATION, VALUE_VALIDATION) if configs.get(name) == "true")
-    return Validation(topic.name, parts, configs.get(PAYLOAD_VALIDATION) == "true") if parts else None
+    settings = ((True, KEY_VALIDATION), (False, VALUE_VALIDATION))
+    parts = {key: subject_of(topic.name, is_key=key) for key, name in settings if configs.get(name) == "true"}
+    return Validation(parts, configs.get(PAYLOAD_VALIDATION) == "true") if parts else None
 
 
 def passes_at_once(client: SchemaClient, validation: Validation, batches: list[RecordBatch]) -> bool:
@@ -60,12 +61,30 @@ def passes_at_once(client: SchemaClient, validation: Validation, batches: list[R
         return False
     left = QUICK_HEADERS_MAX
     try:
-        for records in (run for batch in batches for run in batch.record_runs(batch.base_offset)):
-            left -= sum(map(len, map(_headers_of, records)))
-            if left < 0 or not _passes(client, validation, records):
-                return False
+        for batch in batches:
+            if _prefixes_pass(client, validation, batch):
+                continue
+            for records in batch.record_runs(batch.base_offset):
+                left -= sum(map(len, map(_headers_of, records)))
+                if left < 0 or not _passes(client, validation, records):
+                    return False
     except (RefusedError, TooManyHeadersError):
         return False
+    return True
+
+
+def _prefixes_pass(client: SchemaClient, validation: Validation, batch: RecordBatch) -> bool:
+    """As `_passes`, without parsing the records; False also for unusual ones."""
+    if batch.compression or not -TIMESTAMP_MAX <= batch.base_timestamp <= TIMESTAMP_MAX:
+        return False
+    data = batch.plain_records()
+    for is_key, subject in validation.parts.items():
+        if (prefixes := prefixes_of(data, batch.record_count, PREFIX_BYTES, of_keys=is_key)) is None:
+            return False
+        for prefix in prefixes:
+            known = client.kept(int.from_bytes(prefix)) if len(prefix) == PREFIX_BYTES and not prefix[0] else None
+            if known is None or subject not in known.subjects:
+                return False
     return True
 
 
@@ -74,7 +93,7 @@ def _passes(client: SchemaClient, validation: Validation, records: list[Record])
 
 
 def _are_known(client: SchemaClient, validation: Validation, keys: set[SchemaKey | None], *, is_key: bool) -> bool:
-    subject = subject_of(validation.topic, is_key=is_key)
+    subject = validation.parts[is_key]
     return all(
         key is not None and (known := client.kept(key)) is not None and subject in known.subjects for key in keys
     )
@@ -136,7 +155,7 @@ async def _problems(
     client: SchemaClient, validation: Validation, records: list[Record], *, is_key: bool
 ) -> dict[int, str]:
     """Why each invalid key or value is refused, by the index of its record."""
-    part, subject = "key" if is_key else "value", subject_of(validation.topic, is_key=is_key)
+    part, subject = "key" if is_key else "value", validation.parts[is_key]
     problems: dict[int, str] = {}
     payloads: dict[SchemaKey, dict[int, bytes]] = {}
     unframed = f"the {part} does not begin with a byte 0 and a schema id: use a serializer for the schema registry"
