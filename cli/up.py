@@ -339,7 +339,7 @@ def _overrides(invocation: Invocation, cluster: LocalCluster, options: _Options)
 
 
 def _check_settings(invocation: Invocation, settings: Sequence[str]) -> None:
-    for warning in _formation().check_settings(settings, _environment()):
+    for warning in _formation().check_local_settings(settings, _environment()):
         invocation.notice(f"kraft: {warning}")
 
 

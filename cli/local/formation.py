@@ -230,6 +230,11 @@ def check_settings(settings: Sequence[str], environ: Mapping[str, str], config_f
         raise Failure(str(error), ExitCode.USAGE) from None
 
 
+def check_local_settings(settings: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """As `check_settings`, for a cluster that gets a store (`with_store`)."""
+    return check_settings([f"{STORE_URL}={STORE_FOLDER}", *settings], environ)
+
+
 def node_environment() -> dict[str, str]:
     """The environment for the nodes, without settings that must differ between them."""
     owned = {"KAFKA_" + key.upper().replace(".", "_") for key in OWNED_KEYS}

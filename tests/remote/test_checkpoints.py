@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from archive.folder_store import FolderStore
+from cli.local.formation import check_local_settings
 from tests.copying.sites import records, running_site
 from tests.remote.sites import TIERED, files_in, stored_site
 from tests.waiting import until
@@ -148,3 +149,8 @@ async def test_a_cluster_without_a_stored_topic_imports_nothing_for_it(tmp_path,
     ran = await asyncio.to_thread(subprocess.run, command, cwd=request.config.rootpath, capture_output=True, text=True)
     light = ["archive", "archive.group_offsets", "broker.remote.context", "broker.remote.remote_storage"]
     assert str(light) == ran.stdout.splitlines()[-1], ran.stderr
+
+
+def test_the_settings_of_kraft_up_may_rely_on_its_own_store():
+    assert [] == check_local_settings(["log.remote.storage.enable=true"], {})
+    assert [] == check_local_settings(["remote.storage.url=/another"], {})
