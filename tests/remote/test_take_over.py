@@ -232,3 +232,16 @@ async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(sit
     await site.http("DELETE", "/topics/table")
     await kraft(site, "restore", folder, "--take-over", "-y")
     assert (2, "-1") == (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"])
+
+
+async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, folder, kraft):
+    for name in ("int", "string"):
+        (tmp_path / f"{name}.avsc").write_text(f'"{name}"')
+    async with stored_site(tmp_path / "lost", folder) as lost:
+        await lost.create(**TIERED)
+        for name in ("string", "int"):
+            await kraft(lost, "schema", "register", name, str(tmp_path / f"{name}.avsc"))
+        await lost.checkpoint()
+    async with stored_site(tmp_path / "new", folder) as site:
+        await kraft(site, "restore", folder, "--take-over", "-y")
+        assert '"int"' in (await kraft(site, "schema", "get", "--id", "2")).out
