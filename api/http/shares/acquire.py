@@ -45,7 +45,7 @@ RECORDS_MAX: Final = 10_000
 ANSWER_BYTES_MAX: Final = 4 * 2**20
 PROBE_S: Final = 0.1
 """How long leaders that have records wait for one that has not said yet whether it has any."""
-WAIT_S: Final = 5.0
+WAIT_S: Final = 10.0
 """After so long the leaders are looked up again; sooner if one is missing."""
 MISSING_WAIT_S: Final = 0.5
 GRACE_S: Final = 1.0
