@@ -13,7 +13,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
-from broker.configuration.config import ConfigError, load_config
+from broker.configuration.config import STORE_URL, ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file, read_text, with_lines
 from broker.configuration.config_values import format_endpoint, is_loopback, voters
 from broker.configuration.meta_properties import read_meta_properties
@@ -54,7 +54,7 @@ class JoinedCluster(NamedTuple):
     """The address of this machine that reaches the cluster."""
     is_encrypted: bool
     of_controllers: Mapping[str, str] = MappingProxyType({})
-    """The values of `OF_CONTROLLERS` that the leader's file states."""
+    """The values of `OF_CONTROLLERS` that the leader's file states, and its store."""
     can_change_voters: bool = False
 
     @property
@@ -114,8 +114,15 @@ def describe_cluster(servers: Sequence[Server]) -> JoinedCluster:
             ExitCode.CONFLICT,
         )
     is_encrypted = any(one["security_protocol"].endswith("SSL") for one in found.get("listeners", ()))
-    stated = {name: value for name, value in _stated(configs).items() if name in OF_CONTROLLERS}
+    stated = _of_all_nodes(_stated(configs))
     return JoinedCluster(found["cluster_id"], at, brokers, shared, address, is_encrypted, stated, can_change)
+
+
+def _of_all_nodes(stated: Mapping[str, str]) -> dict[str, str]:
+    """The settings of a controller, and the store unless its path is relative to another node's file."""
+    url = stated.get(STORE_URL) or ""
+    of_store = (STORE_URL, "log.remote.storage.enable") if url.startswith("/") or "://" in url else ()
+    return {name: value for name, value in stated.items() if name in OF_CONTROLLERS or name in of_store}
 
 
 def _configs_of(client: HttpClient, broker_id: int) -> list[Any]:

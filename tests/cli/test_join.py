@@ -56,6 +56,16 @@ def test_the_defaults_that_leaders_share_are_written_to_the_file(kraft, cluster,
     assert "min.insync.replicas=2" in lines(away / "node.properties")
 
 
+@pytest.mark.parametrize(("url", "is_taken"), [("s3://logs/kraft?region=here", True), ("../remote", False)])
+def test_a_new_node_gets_the_settings_of_a_controller_and_the_store(kraft, cluster, executed, away, url, is_taken):
+    stated = {"num.partitions": "6", "remote.storage.url": url, "log.level": "debug"}
+    configs = [{"name": k, "synonyms": [{"value": v, "source": "STATIC_BROKER_CONFIG"}]} for k, v in stated.items()]
+    cluster.rules.append(lambda _, target: (200, {"data": configs}) if target.endswith("/1/configs") else None)
+    assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address).code
+    written = lines(away / "node.properties")
+    assert [True, is_taken, False] == [f"{key}={value}" in written for key, value in stated.items()]
+
+
 @pytest.mark.parametrize(
     ("name", "text"),
     [

@@ -18,6 +18,7 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from cli.local.data_directory import STORE_FOLDER
 from tests.faults import packet_rules
 from tests.faults.harness import Cluster, Node
 from tests.faults.network import Direction, put_settings, setting
@@ -205,7 +206,9 @@ class Namespaces:
         node.directory.mkdir()
         place.impose(self._weather, self._addresses)
         try:
-            node.join(cluster.servers, [f"node.id={node_id}", "insecure.listeners=true", *cluster.settings])
+            store = f"remote.storage.url={cluster.directory / STORE_FOLDER}"
+            own = [f"node.id={node_id}", "insecure.listeners=true", store, "log.remote.storage.enable=false"]
+            node.join(cluster.servers, [*own, *cluster.settings])
             node.wait_ready()
             try:
                 yield node_id
