@@ -15,6 +15,7 @@ from broker.configuration.meta_properties import (
     MetaProperties,
     check_meta_properties,
     format_directory,
+    make_folder,
     name_journal,
     new_cluster_id,
     read_formation,
@@ -49,7 +50,7 @@ def format_node(config: NodeConfig, systemd: Systemd) -> None:
         elif config.is_voter and not is_alone:
             asyncio.run(_form_with_others(config, config.cluster_id, systemd))
         else:
-            config.node_directory.mkdir(parents=True, exist_ok=True)
+            make_folder(config.node_directory)
             identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
             write_meta_properties(config.node_directory, identity)
         if read_formation(config.node_directory) is None:  # the node joins a cluster

@@ -111,7 +111,7 @@ def check_meta_properties(directory: Path, identity: MetaProperties, *, node_id:
 def identify_directory(path: Path, *, cluster_id: str, node_id: int) -> uuid.UUID:
     """The id of a log directory, which is formatted if new, as on a replaced disk; raises ConfigError."""
     try:
-        path.mkdir(parents=True, exist_ok=True)
+        make_folder(path)
         identity = read_meta_properties(path)
         if identity is None:
             identity = MetaProperties(cluster_id, node_id, uuid.uuid4())
@@ -163,7 +163,7 @@ def format_directory(
 
     The formation is written first, so a directory with `meta.properties` is complete.
     """
-    directory.mkdir(parents=True, exist_ok=True)
+    make_folder(directory)
     identity = MetaProperties(cluster_id, node_id, voter_directories.get(node_id) or uuid.uuid4())
     write_formation(directory, Formation(cluster_id, voter_directories))
     write_meta_properties(directory, identity)
@@ -201,6 +201,14 @@ def _write(path: Path, title: str, lines: list[str]) -> None:
         os.fsync(file.fileno())
     temporary.replace(path)
     _sync_folder(path.parent)
+
+
+def make_folder(folder: Path) -> None:
+    """Create a folder with its parents so that a power cut can't take them, and all that is in them, away (S1)."""
+    missing = [path for path in (folder, *folder.parents) if not path.exists()]
+    folder.mkdir(parents=True, exist_ok=True)
+    for made in missing:
+        _sync_folder(made.parent)
 
 
 def _sync_folder(folder: Path) -> None:

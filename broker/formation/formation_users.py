@@ -14,6 +14,7 @@ import msgspec
 
 from broker.access.first_user import Admin, create_user
 from broker.configuration.config_values import ConfigError
+from broker.configuration.meta_properties import make_folder
 from broker.event_log import logger
 from broker.file_writing import write_file
 from metadata.access.credentials import Credentials, UserField, Users
@@ -32,7 +33,7 @@ def plan_users(directory: Path, users: Users) -> None:
     for name, credentials in users.items():
         planned[name] = {**planned.get(name, {}), **credentials}
     if planned:
-        directory.mkdir(parents=True, exist_ok=True)
+        make_folder(directory)
         write_file(directory / FORMATION_USERS, msgspec.json.encode(planned), is_private=True)
 
 

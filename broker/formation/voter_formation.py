@@ -18,6 +18,7 @@ from broker.configuration.meta_properties import (
     MetaProperties,
     forget_formation,
     format_directory,
+    make_folder,
     read_formation,
     read_meta_properties,
     write_formation,
@@ -84,7 +85,7 @@ class VoterFormation:
     def _stored_directories(self) -> dict[int, UUID]:
         """What an earlier start has stored, or else a new id for this voter, which is stored before others see it."""
         directory = self._config.node_directory
-        directory.mkdir(parents=True, exist_ok=True)
+        make_folder(directory)
         stored = read_formation(directory)
         if stored is not None and stored.cluster_id == self._cluster_id:
             known = {voter: one for voter, one in stored.voter_directories.items() if voter in self._voters}
@@ -159,7 +160,7 @@ class VoterFormation:
 
     def _join(self) -> None:
         directory = self._config.node_directory
-        directory.mkdir(parents=True, exist_ok=True)
+        make_folder(directory)
         forget_formation(directory)
         write_meta_properties(directory, MetaProperties(self._cluster_id, self._config.node_id, uuid4()))
         event_log.logger().warning("joining with an empty directory", voters=sorted(self._hellos()))

@@ -377,6 +377,7 @@ def lost_node(strike: Strike) -> Iterator[None]:
         victim.kill()
         for folder in ("data", "metadata"):
             shutil.rmtree(victim.directory / folder)
+            (victim.directory / folder).mkdir()  # a new disk; power cuts see no sync of the node's own folder
         _set_lost_after(asked, 1000)
         yield
         _wait_for_voters(strike, sorted({*cluster.nodes, newcomer} - {victim.node_id}))
