@@ -3,7 +3,7 @@
 import { groupAddress } from "./addresses.js";
 import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
-import { count } from "./format.js";
+import { count, counted } from "./format.js";
 import { openGroup, stateBadge, typeText } from "./group_page.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { call } from "./request.js";
@@ -52,7 +52,7 @@ function openList(root, route) {
     const wanted = search.value.trim().toLowerCase();
     const rows = groups.filter((group) => group.consumer_group_id.toLowerCase().includes(wanted));
     route.keep({ search: search.value });
-    show(total, wanted ? `${count(rows.length)} of ${count(groups.length)}` : count(groups.length));
+    show(total, wanted ? `${count(rows.length)} of ${count(groups.length)}` : counted(groups.length, "group"));
     table.setRows(rows);
   }
 

@@ -52,7 +52,8 @@ export function open(root) {
     if (state === null) return;
     if (state.error) return show(verdict, state.error.status === 403 ? notice("", `Health and traffic are not shown: ${state.error.message}.`) : errorNotice(state.error));
     const isWell = state.healthy && notice("good", element("span", {}, element("b", {}, "The cluster is healthy. "), "Every partition has a leader, and all replicas are in sync."));
-    show(verdict, isWell, verdictOf(state));
+    const isNew = state.topics_count === 0 && notice("", element("span", {}, "There is no topic yet: create one under ", element("a", { href: pageAddress("topics") }, "Topics"), ", or connect a client."));
+    show(verdict, isWell, isNew, verdictOf(state));
     troubles.showState(state);
   }
 
