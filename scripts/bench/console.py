@@ -46,7 +46,7 @@ def size_bytes(node: Node) -> int:
 def first_page_bytes(node: Node) -> int:
     """The overview with the files that it names, without compression."""
     with node.connect() as connection:
-        page = expect(connection.get("/console"), 200).body
+        page = bytes(expect(connection.get("/console"), 200).body)
         names = set(re.findall(r'"(console/[^"]+\.(?:css|js|svg))"', page.decode()))
         return len(page) + sum(len(expect(connection.get(f"/{name}"), 200).body) for name in names)
 
