@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from schemas.errors import MisfitError
 from schemas.formats.avro_types import AvroType
-from schemas.formats.parsed import quote
+from schemas.formats.parsed import WrittenNumber, quote
 
 DIGITS_MAX: Final = 1000
 _EPOCH: Final = dt.datetime(1970, 1, 1)  # noqa: DTZ001 - local timestamps have no zone, and the others get a Z
@@ -56,7 +56,7 @@ def _time_text(form: str, digits: int, value: int) -> str | None:
 
 def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
     """The value to store; None if `value` is not of a logical type's form. Raises MisfitError."""
-    if (scale := _scale_of(kind)) is not None and type(value) in (str, int, float):
+    if (scale := _scale_of(kind)) is not None and type(value) in (str, int, WrittenNumber):
         return _unscaled(kind, str(value), scale)
     form, digits = _time_form(kind)
     if not form or not isinstance(value, str):

@@ -16,8 +16,19 @@ from schemas.formats.avro_types import AvroType
 EMPTY_VALUES_MAX: Final = 100_000
 """Of a payload, besides ten for each of its bytes."""
 _EMPTY: Final = {"logicalType": "without-bytes"}
-_NO_BRANCHES: Final = ["null"] * 64
-"""fastavro counts a negative index from the end of a union. Those of one byte find these, and are read as None."""
+
+
+class _Union(list[Any]):
+    """In a plain list, fastavro would count a negative index from the end."""
+
+    def __len__(self) -> int:
+        """Compiled code adds this to a negative index before `__getitem__` sees it."""
+        return 0
+
+    def __getitem__(self, index: Any) -> Any:
+        if not 0 <= index < list.__len__(self):
+            raise IndexError(f"its union has no branch {index}")
+        return list.__getitem__(self, index)
 
 
 class _EmptyValues:
@@ -43,13 +54,17 @@ class AvroPayloads:
         """The name that each named type and each union has for fastavro."""
         # As the one field of a record: fastavro parses any other kind of schema again for each payload.
         root = {"type": "record", "name": "root", "fields": [{"name": "value", "type": self._plain(kind)}]}
-        self._schema: Any = fastavro.parse_schema(root)
+        parsed: Any = fastavro.parse_schema(root)
+        for named in (parsed, *parsed["__named_schemas"].values()):
+            for field in named.get("fields", ()):
+                field["type"] = _with_unions(field["type"])
+        self._schema = parsed
 
     def _plain(self, kind: AvroType) -> Any:
         if kind.kind == "union":
             name = self._new_name(kind)
             branches = ("null" if one.kind == "null" else self._plain(one) for one in kind.parts)
-            return [_record(f"{name}_{at}", {str(at): branch}) for at, branch in enumerate(branches)] + _NO_BRANCHES
+            return [_record(f"{name}_{at}", {str(at): branch}) for at, branch in enumerate(branches)]
         if kind.parts:
             return {"type": kind.kind, "items" if kind.kind == "array" else "values": self._plain(kind.parts[0])}
         if kind in self.names:
@@ -81,6 +96,16 @@ class AvroPayloads:
         if (left := len(payload) - source.tell()) > 0:
             raise MisfitError(f"{left} bytes of the payload are left after the end of the schema")
         return found["value"]
+
+
+def _with_unions(parsed: Any) -> Any:
+    """Make each list a `_Union`, down to the next named type."""
+    if isinstance(parsed, list):
+        return _Union(parsed)
+    if isinstance(parsed, dict):
+        for key in parsed.keys() & {"items", "values"}:
+            parsed[key] = _with_unions(parsed[key])
+    return parsed
 
 
 def _record(name: str, types: dict[str, Any]) -> dict[str, Any]:

@@ -7,7 +7,15 @@ from schemas.errors import invalid_schema
 from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
 from schemas.formats.avro_values import JsonConverter, to_json
-from schemas.formats.parsed import ParsedSchema, canonical_json, compact_json, parse_json, parse_value, quote
+from schemas.formats.parsed import (
+    ParsedSchema,
+    WrittenNumber,
+    canonical_json,
+    compact_json,
+    parse_json,
+    parse_value,
+    quote,
+)
 from schemas.model import Definition
 
 
@@ -40,7 +48,8 @@ class AvroSchema(ParsedSchema):
         return AvroPayloads(self._type)
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
-        value = JsonConverter(self._payloads.names, is_v2=is_v2).convert(self._type, parse_value(document))
+        converter = JsonConverter(self._payloads.names, is_v2=is_v2)
+        value = converter.convert(self._type, parse_value(document, WrittenNumber))
         return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:

@@ -38,8 +38,6 @@ def to_json(kind: AvroType, value: Any, *, is_v2: bool) -> Any:  # noqa: C901, P
     match kind.kind:
         case "record":
             return {field.name: to_json(field.type, value[field.name], is_v2=is_v2) for field in kind.fields}
-        case "union" if value is None:
-            raise MisfitError("the payload names a branch that its union does not have")
         case "union":
             [(index, inner)] = value.items()
             branch = kind.parts[int(index)]
@@ -159,8 +157,10 @@ class JsonConverter:
         return converted
 
     def _branch(self, union: AvroType, value: Any) -> tuple[str, dict[str, Any]]:
-        """Choose the branch that the value names, else the first that it fits; a double keeps more than a float."""
-        plain = sorted(((at, value) for at in range(len(union.parts))), key=lambda one: _is_float(union.parts[one[0]]))
+        """Choose the branch that the value names, else the first that it fits; for a number, the one that keeps most."""
+        plain = [(at, value) for at in range(len(union.parts))]
+        if isinstance(value, int | float):
+            plain.sort(key=lambda one: _rank(union.parts[one[0]], value))
         named = []
         if isinstance(value, dict) and len(value) == 1:
             named = [(at, value[one.label]) for at, one in enumerate(union.parts) if one.label in value]
@@ -177,8 +177,14 @@ class JsonConverter:
         raise MisfitError(f"must be {_wanted(union)}, not {quote(value)}")
 
 
-def _is_float(kind: AvroType) -> bool:
-    return kind.kind == "float"
+def _rank(branch: AvroType, number: float) -> int:
+    """Whole numbers come first, and last the branches that may round this number."""
+    if branch.kind == "double":
+        text = str(number)
+        return 2 if len(text) > sys.float_info.dig and text != repr(float(text)) else 1
+    if branch.kind in _BITS and "logicalType" not in branch.attributes:
+        return 0
+    return 3 if branch.kind == "float" else 1
 
 
 def _wanted(kind: AvroType) -> str:

@@ -2,6 +2,8 @@
 
 import json
 from abc import ABC, abstractmethod
+from collections.abc import Callable
+from decimal import Decimal
 from typing import Any, NoReturn, Self
 
 from schemas.errors import MisfitError, invalid_schema, shorten
@@ -55,10 +57,26 @@ def parse_json(text: str, name: str) -> Any:
     return document
 
 
-def parse_value(document: bytes) -> Any:
+class WrittenNumber(float):
+    """A number with a point or an exponent. Its text may have more digits than the float, and `str` returns them."""
+
+    __slots__ = ("_text",)
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+
+    def __str__(self) -> str:
+        return self._text
+
+    def is_integer(self) -> bool:
+        """Protobuf asks this before it takes the float for a whole number, so a rounded one must say no."""
+        return super().is_integer() and Decimal(self._text) == Decimal(self)
+
+
+def parse_value(document: bytes, parse_float: Callable[[str], float] = float) -> Any:
     """Parse the JSON of a key or value."""
     try:
-        return json.loads(document.decode(), parse_constant=_refuse_constant)
+        return json.loads(document.decode(), parse_float=parse_float, parse_constant=_refuse_constant)
     except ValueError as error:
         raise MisfitError(f"it is not JSON: {shorten(str(error))}") from None
 
@@ -73,7 +91,7 @@ def compact_json(value: Any) -> bytes:
 
 def quote(value: Any) -> str:
     """A value for a message."""
-    return shorten(json.dumps(value, ensure_ascii=False), 60)
+    return shorten(str(value) if isinstance(value, WrittenNumber) else json.dumps(value, ensure_ascii=False), 60)
 
 
 def _refuse_constant(name: str) -> NoReturn:

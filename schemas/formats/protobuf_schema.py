@@ -15,7 +15,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
 from schemas.errors import MisfitError, invalid_schema, shorten
-from schemas.formats.parsed import ParsedSchema, compact_json, parse_value
+from schemas.formats.parsed import ParsedSchema, WrittenNumber, compact_json, parse_value
 from schemas.formats.protobuf_compatibility import Types, problems_between
 from schemas.formats.protobuf_files import (
     META,
@@ -130,7 +130,7 @@ class ProtobufSchema(ParsedSchema):
         return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
-        message, value = self._new_message([0]), parse_value(document)
+        message, value = self._new_message([0]), parse_value(document, WrittenNumber)
         if not isinstance(value, dict) and not message.DESCRIPTOR.full_name.startswith("google.protobuf."):
             raise MisfitError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
         try:

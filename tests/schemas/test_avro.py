@@ -10,6 +10,7 @@ import pytest
 
 from schemas.errors import MisfitError, RegistryError
 from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, parse, record
+from wire.records import encode_varint
 
 
 def avro(schema, **references):
@@ -194,6 +195,49 @@ def test_a_value_that_would_change_is_refused(schema, value, reason):
 def test_bytes_that_java_could_not_read_do_not_fit(schema, payload):
     with pytest.raises(MisfitError):
         avro(schema).validate(payload)
+
+
+@pytest.mark.parametrize("index", [-1, -2, -64, -65, -66, -(2**40), 2])
+def test_a_union_has_only_its_own_indexes_wherever_it_stands(index):
+    union, branch = ["int", "long"], encode_varint(index) + b"\x02"
+    inner = record(("a", {"type": "map", "values": union}), name="Inner")
+    in_inner = b"\x02\x00" + branch + b"\x00"
+    for schema, payload in (
+        (union, branch),
+        (["null", {"type": "array", "items": union}], b"\x02\x02" + branch + b"\x00"),
+        (record(("defined", inner), ("named", "Inner")), in_inner + b"\x00"),
+        (record(("defined", inner), ("named", "Inner")), b"\x00" + in_inner),
+    ):
+        with pytest.raises(MisfitError, match=f"has no branch {index}"):
+            avro(schema).validate(payload)
+
+
+MONEY = logical("bytes", "decimal", precision=38, scale=18)
+
+
+@pytest.mark.parametrize(
+    ("schema", "given", "read"),
+    [
+        (MONEY, "1.123456789012345678", '"1.123456789012345678"'),
+        (["null", MONEY], "1234567890123456789e-2", '"12345678901234567.890000000000000000"'),
+        (["double", MONEY], "1.123456789012345678", '"1.123456789012345678"'),
+        (["double", MONEY], "0.30000000000000004", "0.30000000000000004"),
+        (["null", "double", "long"], "9007199254740993", "9007199254740993"),
+        (["float", "double", "int"], "1", "1"),
+        (["float", "double", "int"], "1.0", "1.0"),
+        (["float", "double", "int"], "4294967297", "4294967297.0"),
+        ([MONEY, "long"], "1", "1"),
+        (["double", "boolean"], "true", "true"),
+    ],
+)
+def test_a_number_keeps_its_digits(schema, given, read):
+    parsed = avro(schema)
+    assert read == parsed.decode(parsed.encode(given.encode(), is_v2=False), is_v2=False).decode()
+
+
+def test_a_decimal_with_too_many_digits_is_refused_although_a_float_would_drop_them():
+    with pytest.raises(MisfitError, match="18 after the point"):
+        avro(MONEY).encode(b"1.0000000000000000001", is_v2=False)
 
 
 def test_a_type_of_a_reference_is_found_by_its_name():

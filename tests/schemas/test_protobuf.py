@@ -166,3 +166,11 @@ def test_json_has_the_names_of_the_file_and_all_fields():
     for garbage in (b"", b"\x02\x04", b"\x01", b"\x00\xff"):
         with pytest.raises(MisfitError):
             schema.validate(garbage)
+
+
+def test_a_whole_number_is_not_rounded_through_a_float():
+    schema = protobuf(proto("message A { int64 n = 1; double d = 2; }"))
+    assert b'{"n":"1000","d":0.1}' == schema.decode(schema.encode(b'{"n":1e3,"d":0.1}', is_v2=False), is_v2=False)
+    for number in (b"9007199254740993.0", b"1.00000000000000000001"):
+        with pytest.raises(MisfitError):
+            schema.encode(b'{"n":%s}' % number, is_v2=False)
