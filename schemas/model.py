@@ -23,8 +23,16 @@ OTHER_GUIDS_MAX: Final = 100
 LATEST: Final = -1
 GLOBAL: Final = ""
 """In place of a subject: the settings of all subjects that have none of their own."""
-BUILT_IN_FOLDERS: Final = ("google/protobuf/", "google/type/", "confluent/")
-"""Protobuf finds these files without a reference."""
+_BUILT_IN_FOLDERS: Final = {
+    "google/protobuf": "any api descriptor duration empty field_mask source_context struct timestamp type wrappers",
+    "google/type": "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text "
+    "money month phone_number postal_address quaternion timeofday",
+    "confluent": "meta type/decimal type/variant types/decimal",
+}
+BUILT_IN_FILES: Final = frozenset(
+    f"{folder}/{name}.proto" for folder, names in _BUILT_IN_FOLDERS.items() for name in names.split()
+)
+"""Protobuf finds these without a reference, and ignores one with such a name. Stored fingerprints depend on them."""
 
 SchemaType: TypeAlias = Literal["AVRO", "JSON", "PROTOBUF"]
 SCHEMA_TYPES: Final[tuple[SchemaType, ...]] = ("AVRO", "JSON", "PROTOBUF")
@@ -99,6 +107,10 @@ class SchemaSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """What counts against `SCHEMA_BYTES_MAX`."""
         others = msgspec.json.encode((self.references, self.metadata)) if self.references or self.metadata else b""
         return len(self.text.encode()) + len(others)
+
+    def uses(self, reference: SchemaReference) -> bool:
+        """Whether one of its references has an effect: only then it is part of the definition and the identity (C1)."""
+        return self.schema_type != "PROTOBUF" or reference.name not in BUILT_IN_FILES
 
 
 class StoredSchema(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -181,7 +193,7 @@ def fingerprint_of(source: SchemaSource, digest: bytes, referenced: Iterable[byt
     references = sorted(
         (reference, fingerprint)
         for reference, fingerprint in zip(source.references, referenced, strict=True)
-        if source.schema_type != "PROTOBUF" or not reference.name.startswith(BUILT_IN_FOLDERS)
+        if source.uses(reference)
     )
     parts = source.schema_type, digest, references, source.metadata
     return hashlib.sha256(msgspec.json.encode(parts, order="sorted")).digest()

@@ -244,7 +244,7 @@ def definition_of(source: SchemaSource, find: Callable[[SchemaReference], Schema
     chosen: dict[str, SchemaSource] = {}
     waiting = list(source.references)
     for reference in waiting:
-        if reference.name not in chosen:
+        if reference.name not in chosen and source.uses(reference):
             if len(chosen) == REFERENCES_MAX:
                 raise invalid_schema(f"it refers to more than {REFERENCES_MAX} schemas, also through others")
             other = chosen[reference.name] = find(reference)

@@ -9,7 +9,7 @@ import click
 
 from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 from cli.terminal.failure import ExitCode, Failure
-from schemas.model import BUILT_IN_FOLDERS, LATEST
+from schemas.model import BUILT_IN_FILES, LATEST
 
 TYPES_BY_ENDING: Final = {".avsc": "AVRO", ".avro": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
 _TOKEN: Final = re.compile(
@@ -57,7 +57,7 @@ def body_of(
     def load(one: Path) -> Body:
         text = read_text(one)
         names = [name for found in _TOKEN.finditer(text) if (name := found["name"])]
-        own = [reference_to(name, one) for name in names if not name.startswith(BUILT_IN_FOLDERS)]
+        own = [reference_to(name, one) for name in names if name not in BUILT_IN_FILES]
         return {"schema": text, "schemaType": kind, "references": own}
 
     def reference_to(name: str, importer: Path) -> Body:

@@ -8,13 +8,14 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
+from schemas.model import BUILT_IN_FILES
+
 File: TypeAlias = Any
 """A `FileDescriptorProto`."""
 Compiler: TypeAlias = Callable[[str, list[File]], File]
 """Compiles the text of a file, given those that it may import; raises RegistryError(INVALID_SCHEMA)."""
 
 META: Final = "confluent/meta.proto"
-_OF_GOOGLE: Final = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
 _OPTIONS_WITH_META: Final = {
     "File": "file",
     "Message": "message",
@@ -56,10 +57,10 @@ def with_built_in(names: Iterable[str], compiler: Compiler, files: dict[str, Fil
 def built_in(name: str, compiler: Compiler) -> File | None:
     if name in _OF_CONFLUENT:
         return _of_confluent(name, compiler)
-    if (found := _OF_GOOGLE.fullmatch(name)) is None:
+    if name not in BUILT_IN_FILES:
         return None
     try:
-        module = importlib.import_module(f"google.{found[1]}.{found[2]}_pb2")
+        module = importlib.import_module(name.replace(".proto", "_pb2").replace("/", "."))
     except ImportError:
         return None
     return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)

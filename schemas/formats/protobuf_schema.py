@@ -21,14 +21,13 @@ from schemas.formats.protobuf_files import (
     META,
     Compiler,
     File,
-    built_in,
     built_in_names,
     canonical_form,
     messages_in,
     with_built_in,
 )
 from schemas.formats.protobuf_printer import print_file
-from schemas.model import DEPTH_MAX, Definition, SchemaFile
+from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
 
 OWN_NAME: Final = "registered schema.proto"
 FIRST_MESSAGE: Final = b"\0"
@@ -42,10 +41,9 @@ class ProtobufSchema(ParsedSchema):
         self._imports: dict[str, File] = {}
         *references, own = definition.files
         for reference in references:
-            if built_in(reference.name, compiler) is None:
-                file = self._load(reference)[0]
-                file.name = reference.name
-                self._imports[reference.name] = file
+            file = self._load(reference)[0]
+            file.name = reference.name
+            self._imports[reference.name] = file
         self._file, self.text = self._load(own)
         self._file.name = OWN_NAME
         self.descriptor = self._file.SerializeToString()
@@ -107,7 +105,7 @@ class ProtobufSchema(ParsedSchema):
         return file
 
     def _packages(self) -> list[str]:
-        return [f"{file.package}." for name, file in self._imports.items() if not name.startswith("confluent/")]
+        return [f"{file.package}." for name, file in self._imports.items() if name not in BUILT_IN_FILES]
 
     def check_new(self) -> None:
         _ = self._pool

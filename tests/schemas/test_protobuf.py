@@ -8,7 +8,7 @@ from google.protobuf import descriptor_pb2, struct_pb2, type_pb2
 from google.type import datetime_pb2
 
 from schemas.errors import MisfitError, RegistryError
-from schemas.model import Definition, SchemaFile
+from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from tests.schemas.examples import PARSED, parse, proto
 
 TEXTS = [
@@ -174,3 +174,7 @@ def test_a_whole_number_is_not_rounded_through_a_float():
     for number in (b"9007199254740993.0", b"1.00000000000000000001"):
         with pytest.raises(MisfitError):
             schema.encode(b'{"n":%s}' % number, is_v2=False)
+
+
+def test_all_built_in_files_are_there():
+    protobuf(proto("message A {}", *sorted(BUILT_IN_FILES))).check_new()

@@ -76,6 +76,22 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     ]
 
 
+async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(kraft, source, tmp_path):
+    for count, folder in enumerate(("confluent", "google/type")):
+        order = save(tmp_path / "order.proto", proto("message Order { Sum sum = 1; }", f"{folder}/sum.proto"))
+        (tmp_path / folder).mkdir(parents=True)
+        for fields in ("int32 a = 1;", "int32 a = 1; string b = 2;"):
+            save(tmp_path / folder / "sum.proto", proto(f"message Sum {{ {fields} }}"))
+            await kraft(source, "schema", "register", f"s{count}", order)
+        assert [1, 2] == await source.ok("GET", f"/subjects/s{count}/versions")
+    built_in = [{"name": "google/type/date.proto", "subject": "s0", "version": 1}]
+    plain, indirect = (proto("message A {}", name) for name in ("google/type/date.proto", "confluent/sum.proto"))
+    assert await source.register("a", plain, "PROTOBUF") == await source.register(
+        "b", plain, "PROTOBUF", references=built_in
+    )
+    assert 422 == (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status
+
+
 async def fill(api):
     """A gap in the ids, a reference to a subject that sorts later, a soft-deleted version, and a level."""
     await api.register("gone", "double")
