@@ -24,7 +24,7 @@ from cli.copying.checkpoint_texts import (
     time_text,
 )
 from cli.copying.cluster_state import read_cluster_state
-from cli.copying.schema_restore import schemas_to_restore, with_schemas_of
+from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
 from cli.copying.take_over import take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
 from cli.schemas.registry_copies import import_copy
@@ -151,9 +151,11 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     invocation, store = current(), open_store(source.url)
     checkpoint = await _choose(store, source)
     if choices.prefix:
-        checkpoint = replace(checkpoint, groups={}, settings={}, access=None, sections={})
-    if not source.has_schemas or source.pattern is not None:
-        checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics if source.has_schemas})
+        checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
+    if not source.has_schemas:
+        checkpoint = without_schemas(checkpoint)
+    elif source.pattern is not None:
+        checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
     problems = await (take_over if takes_over else _copy)(HttpClient.of(invocation), store, checkpoint, choices)
     facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
     text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."

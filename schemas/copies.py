@@ -1,6 +1,6 @@
 """A copy of a registry, as backups store it and imports take it, and the rules of an import.
 
-An import only adds. It keeps every id, GUID and soft-deleted version, and refuses the whole copy if an id, a GUID or a
+An import removes nothing. It keeps every id, GUID and soft deletion, and refuses the whole copy if an id, a GUID or a
 version means another schema here (C1).
 """
 
@@ -12,7 +12,16 @@ from msgspec import Meta, Struct, structs
 
 from schemas.decisions import check_space, check_writable, guid_of, own_settings
 from schemas.errors import Code, RegistryError, invalid_schema
-from schemas.model import OTHER_GUIDS_MAX, Entry, RetiredId, StoredSchema, StoredVersion, SubjectSettings
+from schemas.model import (
+    OTHER_GUIDS_MAX,
+    Entry,
+    HighestId,
+    Number,
+    RetiredId,
+    StoredSchema,
+    StoredVersion,
+    SubjectSettings,
+)
 from schemas.registry import Place, Registry, size_of
 
 PART_ENTRIES: Final = 200
@@ -28,6 +37,8 @@ class RegistryCopy(Struct, kw_only=True):
     versions: list[StoredVersion] = []
     retired: list[RetiredId] = []
     settings: list[SubjectSettings] = []
+    highest_id: Number | None = None
+    """New schemas get higher ids than this, also if the copy has only some subjects."""
 
     def add(self, entries: Iterable[Entry]) -> None:
         for entry in entries:
@@ -38,11 +49,14 @@ class RegistryCopy(Struct, kw_only=True):
                     self.versions.append(entry)
                 case RetiredId():
                     self.retired.append(entry)
+                case HighestId():
+                    self.highest_id = entry.schema_id
                 case SubjectSettings():
                     self.settings.append(entry)
 
     def entries(self) -> list[Entry]:
-        return [*self.schemas, *self.versions, *self.retired, *self.settings]
+        highest = [] if self.highest_id is None else [HighestId(self.highest_id)]
+        return [*self.schemas, *self.versions, *self.retired, *self.settings, *highest]
 
 
 class RegistryPart(RegistryCopy, kw_only=True, forbid_unknown_fields=True):
@@ -60,6 +74,8 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
     versions = {(version.subject, version.version): version for version in copy.versions}
     taken: dict[Place | int, Entry] = {}
     size_bytes = 0
+    if copy.highest_id is not None:  # first, so that no registration takes an id of a later part
+        yield RegistryPart(highest_id=copy.highest_id)
     for place in sorted(versions):
         size_bytes += _take(place, versions, schemas, taken)
         if len(taken) >= PART_ENTRIES or size_bytes >= PART_BYTES:
@@ -80,7 +96,8 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
     for place in versions:
         if is_wanted(place[0]):
             _take(place, versions, schemas, taken)
-    selected = RegistryCopy(settings=[one for one in copy.settings if one.subject and is_wanted(one.subject)])
+    settings = [one for one in copy.settings if one.subject and is_wanted(one.subject)]
+    selected = RegistryCopy(settings=settings, highest_id=copy.highest_id)
     selected.add(taken.values())
     return selected
 
@@ -141,7 +158,18 @@ def import_copy(registry: Registry, copy: RegistryCopy) -> list[Entry]:
     entries += _ids_and_settings(registry, copy)
     if entries:
         check_space(registry, entries)
-    return entries
+    if copy.highest_id is not None and copy.highest_id >= registry.next_id:
+        entries.append(HighestId(copy.highest_id))
+    return [*entries, *_soft_deletions(registry, copy)]
+
+
+def _soft_deletions(registry: Registry, copy: RegistryCopy) -> Iterator[StoredVersion]:
+    """Of versions that an earlier import has brought. One that was deleted only here stays deleted."""
+    for version in copy.versions:
+        own = registry.version_at(version.subject, version.version)
+        if version.is_deleted and own is not None and not own.is_deleted:
+            check_writable(registry, version.subject)
+            yield structs.replace(own, is_deleted=True)
 
 
 def _ids_and_settings(registry: Registry, copy: RegistryCopy) -> Iterator[Entry]:

@@ -19,6 +19,8 @@ VERSIONS_MAX: Final = 100_000
 STORED_BYTES_MAX: Final = 256 * 1024 * 1024
 NUMBER_MAX: Final = 2**31 - 1
 """Of ids and versions."""
+SKIPPED_IDS: Final = VERSIONS_MAX
+"""So many ids are left out where the last registrations may be lost: after a recovery or a restore (C1)."""
 OTHER_GUIDS_MAX: Final = 100
 LATEST: Final = -1
 GLOBAL: Final = ""
@@ -147,6 +149,12 @@ class RetiredId(Struct, frozen=True, kw_only=True, gc=False):
     fingerprint: bytes
 
 
+class HighestId(Struct, frozen=True, gc=False):
+    """Records may name the ids up to this one, even if their schemas are not here: new schemas get higher ones (C1)."""
+
+    schema_id: Number
+
+
 class SubjectSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The level and the mode of a subject; the empty subject has those of all others."""
 
@@ -155,7 +163,7 @@ class SubjectSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     mode: Mode | None = None
 
 
-Entry: TypeAlias = StoredSchema | StoredVersion | RetiredId | SubjectSettings
+Entry: TypeAlias = StoredSchema | StoredVersion | RetiredId | HighestId | SubjectSettings
 
 
 class Removal(Struct, frozen=True):

@@ -7,12 +7,13 @@ from typing import Final
 
 import msgspec
 
-from schemas.model import Change, Entry, Removal, RetiredId, StoredSchema, StoredVersion, SubjectSettings
+from schemas.model import Change, Entry, HighestId, Removal, RetiredId, StoredSchema, StoredVersion, SubjectSettings
 
 _DECODERS: Final[dict[bytes, msgspec.json.Decoder[Entry]]] = {
     b"schema": msgspec.json.Decoder(StoredSchema),
     b"version": msgspec.json.Decoder(StoredVersion),
     b"retired": msgspec.json.Decoder(RetiredId),
+    b"highest": msgspec.json.Decoder(HighestId),
     b"settings": msgspec.json.Decoder(SubjectSettings),
 }
 
@@ -42,5 +43,7 @@ def _key_of(entry: Entry) -> str:
             return f"version/{entry.version}/{entry.subject}"
         case RetiredId():
             return f"retired/{entry.schema_id}"
+        case HighestId():
+            return "highest"
         case SubjectSettings():
             return f"settings/{entry.subject}"

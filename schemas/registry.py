@@ -20,6 +20,7 @@ from schemas.model import (
     Change,
     Definition,
     Entry,
+    HighestId,
     Level,
     Mode,
     Removal,
@@ -46,6 +47,8 @@ Member = TypeVar("Member")
 def size_of(entry: Entry) -> int:
     if isinstance(entry, StoredSchema):
         return ENTRY_BYTES + entry.source.size_bytes + len(entry.source.descriptor)
+    if isinstance(entry, HighestId):
+        return 0
     return ENTRY_BYTES + (0 if isinstance(entry, RetiredId) else len(entry.subject))
 
 
@@ -81,6 +84,8 @@ class Registry:
                 former = self._put_version(entry, is_kept=is_kept)
             case RetiredId():
                 former = _put(self.retired, entry.schema_id, entry if is_kept else None)
+            case HighestId():
+                former = None
             case SubjectSettings():
                 former = _put(self.settings, entry.subject, entry if is_kept else None)
         if not isinstance(entry, SubjectSettings):
@@ -236,6 +241,8 @@ class Registry:
         entries: list[Entry] = [*self.schemas.values(), *self.retired.values(), *self.settings.values()]
         for versions in self._versions.values():
             entries += versions.values()
+        if self.next_id > 1:
+            entries.append(HighestId(self.next_id - 1))
         return entries
 
 

@@ -34,6 +34,7 @@ from metadata.image import Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
 from metadata.remote.remote_state import CheckpointToken
 from metadata.remote.topic_rules import is_stored
+from schemas.copies import RegistryCopy
 from wire.errors import ErrorCode, RefusedError
 
 TICK_S: Final = 0.25
@@ -235,7 +236,10 @@ class Checkpoints:
         return None
 
     async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
-        """They are read after the records, so each record has its schema. Without an answer those before stay."""
+        """They are read after the records, so each record has its schema.
+
+        Without an answer those before stay, or at least an id, so that a restore skips the ids of newer ones (C1).
+        """
         host = self._context.coordinators.schema_host
         if not host.has_topic:
             return checkpoint
@@ -244,7 +248,7 @@ class Checkpoints:
         except (RefusedError, OutcomeUnknownError) as error:
             logger().warning("checkpoint repeats earlier schemas", reason=error.message)
             sections = (await read_checkpoint(self._ownership.store, previous_number)).sections
-            section = {SCHEMAS: sections[SCHEMAS]} if SCHEMAS in sections else {}
+            section = {SCHEMAS: sections.get(SCHEMAS) or Raw(msgpack.encode(RegistryCopy(highest_id=1)))}
         return replace(checkpoint, sections={**checkpoint.sections, **section})
 
     async def _store_tails(self) -> set[Key]:

@@ -94,4 +94,5 @@ ANSWERS: Final[Mapping[type, Callable[[Registry, Any], Any]]] = {
     calls.ListSchemaUsers: _list_users,
     calls.ListReferringSchemas: _list_referring,
     calls.GetSubjectSettings: _get_settings,
+    calls.GetHighestSchemaId: lambda registry, _: registry.next_id - 1,
 }

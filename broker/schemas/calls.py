@@ -95,6 +95,10 @@ class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], fr
     subject: str
 
 
+class GetHighestSchemaId(BrokerCall[int], frozen=True):
+    """0 if none was given."""
+
+
 class ExportedPart(Struct, frozen=True):
     part: RegistryPart
     next_page: str | None

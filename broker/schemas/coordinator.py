@@ -248,9 +248,11 @@ class RegistryCoordinator:
                     raise RegistryError(error.code, f"schema {schema.schema_id}: {error.message}") from None
                 analysed[schema.schema_id] = structs.replace(schema, source=source, fingerprint=fingerprint)
             entries = import_copy(self._registry, structs.replace(part, schemas=list(analysed.values())))
+            versions = (entry for entry in entries if isinstance(entry, StoredVersion))
+            added = sum(self._registry.version_at(one.subject, one.version) is None for one in versions)
             if not call.validate_only:
                 await self._log.write(entries)
-        return sum(isinstance(entry, StoredVersion) for entry in entries)
+        return added
 
 
 METHODS: Final[dict[type, Callable[[RegistryCoordinator, Any], Awaitable[Any]]]] = {

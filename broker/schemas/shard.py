@@ -7,11 +7,13 @@ from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
 from broker.coordination.shard import LogEvents, Shard, ShardContext, not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.now_or_later import result_of
+from broker.replication.divergence import last_record_epoch
 from broker.replication.replica import Replica
 from broker.schemas.coordinator import RegistryCoordinator
 from broker.schemas.worker_process import WorkerProcess
 from broker.steps import collect
-from schemas.model import NUMBER_MAX, Change
+from metadata.image import EPOCH_STEP
+from schemas.model import NUMBER_MAX, SKIPPED_IDS, Change, HighestId
 from schemas.records import decode_entry, encode_change
 from schemas.registry import Registry
 from wire.codec import DecodeError
@@ -53,6 +55,7 @@ class RegistryShard(Shard[RegistryCore]):
     def __init__(self, replica: Replica, context: ShardContext, worker: WorkerProcess) -> None:
         super().__init__(replica, RegistryCore(), context, write_timeout_ms=WRITE_TIMEOUT_MS)
         self.coordinator = RegistryCoordinator(self, worker, now_ms=context.clock.wall_ms)
+        self._has_unwritten_skip = False
 
     @property
     def registry(self) -> Registry:
@@ -65,9 +68,16 @@ class RegistryShard(Shard[RegistryCore]):
             raise DecodeError(str(error)) from None
 
     def _on_loaded(self) -> None:
-        """Each registration takes an offset, so this skips all ids that damaged records may have given out (C1)."""
-        if self.has_lost_records:
-            self.registry.next_id = min(self.registry.next_id + self.replica.log.log_end_offset, NUMBER_MAX + 1)
+        """Skip the ids that lost records may have given out (C1).
+
+        Each registration takes an offset, which bounds those of damaged records. A recovery may have lost the end of
+        the log; the leader epoch says how many there were since its last record.
+        """
+        log = self.replica.log
+        recoveries = (self.leader_epoch - max(last_record_epoch(log), 0)) // EPOCH_STEP
+        if count := recoveries * SKIPPED_IDS + (log.log_end_offset if self.has_lost_records else 0):
+            self.registry.apply(HighestId(min(self.registry.next_id - 1 + count, NUMBER_MAX)))
+            self._has_unwritten_skip = True
 
     async def settle(self) -> None:
         await self.wait_until_written()
@@ -78,6 +88,8 @@ class RegistryShard(Shard[RegistryCore]):
     async def write(self, changes: Sequence[Change]) -> None:
         if not changes:
             return
+        if self._has_unwritten_skip:  # after this write, the next leader would see no reason to skip
+            changes = [HighestId(self.registry.next_id - 1), *changes]
         records = await collect(LogRecord(*encode_change(change)) for change in changes)
         if not self.leads:
             raise not_coordinator()
@@ -85,3 +97,4 @@ class RegistryShard(Shard[RegistryCore]):
         if code is not ErrorCode.NONE:
             reason = "the change is not committed, but may still be: the registry's log lacks replicas, or is moving"
             raise OutcomeUnknownError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
+        self._has_unwritten_skip = False

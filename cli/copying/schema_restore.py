@@ -8,9 +8,10 @@ from msgspec.structs import replace
 
 from archive.checkpoints import SCHEMAS, Checkpoint
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.schemas.registry_copies import check_import, export_registry, read_schemas_of
+from cli.schemas.registry_copies import check_import, export_registry, read_highest_id, read_schemas_of
 from cli.terminal.failure import ExitCode, Failure
 from schemas.copies import RegistryCopy, with_subjects
+from schemas.model import NUMBER_MAX, SKIPPED_IDS
 from schemas.subjects import topic_of
 
 
@@ -25,6 +26,15 @@ def with_schemas_of(checkpoint: Checkpoint, topics: Collection[str]) -> Checkpoi
     return _with_copy(checkpoint, with_subjects(_copy_in(checkpoint), lambda subject: topic_of(subject) in topics))
 
 
+def without_schemas(checkpoint: Checkpoint) -> Checkpoint:
+    return _with_copy(checkpoint, RegistryCopy())
+
+
+def with_only_highest_id(checkpoint: Checkpoint) -> Checkpoint:
+    """Leave out all sections, but keep new schemas from the ids that the records name."""
+    return _with_copy(replace(checkpoint, sections={}), RegistryCopy(highest_id=_copy_in(checkpoint).highest_id))
+
+
 def _with_copy(checkpoint: Checkpoint, copy: RegistryCopy) -> Checkpoint:
     sections = {name: section for name, section in checkpoint.sections.items() if name != SCHEMAS}
     return replace(checkpoint, sections=sections | ({SCHEMAS: Raw(msgpack.encode(copy))} if copy.entries() else {}))
@@ -36,8 +46,15 @@ def _copy_in(checkpoint: Checkpoint) -> RegistryCopy:
 
 
 def schemas_to_restore(client: HttpClient, checkpoint: Checkpoint) -> RegistryCopy:
-    """Raises Failure if the cluster would not take them."""
+    """Raises Failure if the cluster would not take them.
+
+    Clients, and the records of a checkpoint that repeats earlier schemas, may have newer ids: these are skipped (C1).
+    """
     copy = _copy_in(checkpoint)
+    if copy.highest_id is not None:
+        if len(copy.entries()) == 1 and read_highest_id(client) >= copy.highest_id:
+            return RegistryCopy()  # records that return to their own cluster need no right to import
+        copy.highest_id = min(copy.highest_id + SKIPPED_IDS, NUMBER_MAX)
     try:
         check_import(client, copy)
     except RequestFailure as failure:

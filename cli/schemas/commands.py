@@ -3,6 +3,7 @@
 import difflib
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from pathlib import Path
@@ -21,6 +22,7 @@ from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.plain_text import printable, printable_lines
 from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
+from schemas.copies import RegistryCopy
 from schemas.errors import Code
 from schemas.model import Level
 
@@ -339,12 +341,14 @@ def _pattern(text: str) -> re.Pattern[str]:
 def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, **login: Any) -> None:
     """Copy the schemas of another registry with their ids, versions and levels, so that its records stay readable.
 
-    It changes nothing if an id or a version means another schema here. Run it again to add what is new.
+    It changes nothing if an id or a version means another schema here. Run it again to bring new versions and
+    soft deletions; it names the levels that differ, and leaves them.
     """
     invocation = current()
     source, base = _source_of(url, **login)
+    is_wanted = None if pattern is None else pattern.fullmatch
     try:
-        copy = RegistryReader(source, base).read(None if pattern is None else pattern.fullmatch)
+        copy = RegistryReader(source, base).read(is_wanted)
     except Failure as failure:
         raise Failure(f"--from {url}: {failure.message}", failure.exit_code) from None
     client = HttpClient.of(invocation)
@@ -354,6 +358,24 @@ def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, 
     contents = f"{count(len(copy.versions), 'version')} of {count(subjects, 'subject')}"
     text = f"{contents} can be imported." if added is None else f"Imported {contents}; {added:,} of them are new here."
     print_document(invocation, {"subjects": subjects, "versions": len(copy.versions), "added_versions": added}, [text])
+    if not dry_run:
+        for line in _level_notices(client, copy, is_wanted):
+            invocation.notice(printable(line))
+
+
+def _level_notices(client: HttpClient, copy: RegistryCopy, is_wanted: Callable[[str], object] | None) -> Iterator[str]:
+    """An import keeps a level that is set here, since it cannot know on which side it was changed."""
+    try:
+        levels = RegistryReader(client).other_levels(copy, is_wanted)
+    except Failure as failure:
+        yield f"The levels here were not compared with those there: {failure.message}."
+        return
+    for subject, (here, there) in levels.items():
+        words = ["kraft", "schema", "compatibility", *([subject] if subject else []), "--set", there or "default"]
+        yield (
+            f"{subject or 'The registry'} keeps its level {here or 'default'}, but has {there or 'none of its own'} "
+            f"there. To take that: {shlex.join(words)}"
+        )
 
 
 def _source_of(

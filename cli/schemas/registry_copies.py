@@ -85,17 +85,29 @@ class RegistryReader:
         subjects: list[str] = list(filter(is_wanted, self._get("/subjects?deleted=true", list[str])))
         for subject in subjects:
             path = f"/subjects/{segment(subject)}/versions"
-            live = set(self._find(path, list[Number]) or ())
-            for number in self._find(f"{path}?deleted=true", list[Number]) or ():
+            numbers = self._find(f"{path}?deleted=true", list[Number]) or ()
+            live = set(self._find(path, list[Number]) or ())  # second, or a version that is new would count as deleted
+            for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
-            settings += self._level(subject, f"/config/{segment(subject)}")
-        if is_wanted is None:
-            settings += [one for one in self._level(GLOBAL, "/config") if one.level is not Level.BACKWARD]
+            if (level := self._level(subject)) is not None:
+                settings.append(SubjectSettings(subject=subject, level=level))
+        if is_wanted is None and (level := self._level(GLOBAL)) not in (None, Level.BACKWARD):
+            settings.append(SubjectSettings(subject=GLOBAL, level=level))
         waiting = [reference for schema in self._schemas.values() for reference in schema.source.references]
         for reference in waiting:
             if (reference.subject, reference.version) not in self._versions:
                 waiting += self._add(reference.subject, reference.version, is_deleted=False).source.references
         return RegistryCopy(schemas=[*self._schemas.values()], versions=[*self._versions.values()], settings=settings)
+
+    def other_levels(
+        self, copy: RegistryCopy, is_wanted: Callable[[str], object] | None
+    ) -> dict[str, tuple[Level | None, Level | None]]:
+        """By subject of a copy that `read` has made: its own level here and that in the copy, if they differ."""
+        wanted: dict[str, Level | None] = {GLOBAL: Level.BACKWARD} if is_wanted is None else {}
+        wanted |= dict.fromkeys(filter(is_wanted, (version.subject for version in copy.versions)))
+        wanted |= {one.subject: one.level for one in copy.settings}
+        levels = {subject: (self._level(subject), level) for subject, level in wanted.items()}
+        return {subject: pair for subject, pair in levels.items() if pair[0] is not pair[1]}
 
     def _add(self, subject: str, number: int, *, is_deleted: bool) -> StoredSchema:
         found: _Version = self._get(f"/subjects/{segment(subject)}/versions/{number}?deleted=true", _Version)
@@ -118,9 +130,9 @@ class RegistryReader:
         )
         return schema
 
-    def _level(self, subject: str, path: str) -> list[SubjectSettings]:
-        level = (self._find(path, _Config) or _Config()).compatibility_level
-        return [] if level is None else [SubjectSettings(subject=subject, level=level)]
+    def _level(self, subject: str) -> Level | None:
+        config: _Config | None = self._find("/config" if subject == GLOBAL else f"/config/{segment(subject)}", _Config)
+        return None if config is None else config.compatibility_level
 
     def _find(self, path: str, kind: Any) -> Any:
         try:
@@ -140,7 +152,14 @@ class RegistryReader:
 
 def read_schemas_of(client: HttpClient, topics: Collection[str]) -> RegistryCopy:
     """The subjects of these topics; it takes only the right to describe them."""
-    return RegistryReader(client).read(lambda subject: topic_of(subject) in topics)
+    copy = RegistryReader(client).read(lambda subject: topic_of(subject) in topics)
+    copy.highest_id = read_highest_id(client) or None
+    return copy
+
+
+def read_highest_id(client: HttpClient) -> int:
+    answer = client.request("GET", f"{CLUSTER}/schemas:highest-id", repeatable=True, attempt_s=ATTEMPT_S)
+    return int(answer.document()["highest_id"])
 
 
 def check_import(client: HttpClient, copy: RegistryCopy) -> None:

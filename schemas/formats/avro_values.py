@@ -157,7 +157,7 @@ class JsonConverter:
         return converted
 
     def _branch(self, union: AvroType, value: Any) -> tuple[str, dict[str, Any]]:
-        """Choose the branch that the value names, else the first that it fits; for a number, the one that keeps most."""
+        """Choose the branch that the value names, else the first that it fits, or that keeps most of a number."""
         plain = [(at, value) for at in range(len(union.parts))]
         if isinstance(value, int | float):
             plain.sort(key=lambda one: _rank(union.parts[one[0]], value))

@@ -12,6 +12,7 @@ from metadata.image import EPOCH_STEP
 from tests.copying.sites import records, running_site
 from tests.remote.sites import TIERED, files_in, stored_site
 from tests.waiting import until
+from wire.errors import ErrorCode, RefusedError
 
 
 async def history(site):
@@ -245,3 +246,18 @@ async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, fold
     async with stored_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         assert '"int"' in (await kraft(site, "schema", "get", "--id", "2")).out
+
+
+async def test_c1_a_checkpoint_without_the_last_schemas_does_not_free_their_ids(tmp_path, folder, kraft, monkeypatch):
+    async def fail():
+        raise RefusedError(ErrorCode.NOT_COORDINATOR, "it is moving")
+
+    (file := tmp_path / "int.avsc").write_text('"int"')
+    async with stored_site(tmp_path / "lost", folder) as lost:
+        await lost.create(**TIERED)
+        await kraft(lost, "schema", "register", "s", str(file))
+        monkeypatch.setattr(lost.node.schemas, "export", fail)
+        await lost.checkpoint()
+    async with stored_site(tmp_path / "new", folder) as site:
+        await kraft(site, "restore", folder, "--take-over", "-y")
+        assert "has the id 100002" in (await kraft(site, "schema", "register", "t", str(file))).out

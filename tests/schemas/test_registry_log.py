@@ -11,10 +11,11 @@ from metadata.deciding.config_changes import check_topic_settings
 from metadata.image import Image
 from schemas import decisions
 from schemas.errors import RegistryError
-from schemas.model import Level, SchemaSource
+from schemas.model import SKIPPED_IDS, Level, SchemaSource
 from schemas.records import decode_entry, encode_change
 from schemas.registry import Registry
 from tests.api.http.real_groups import C
+from tests.broker.nodes import three_nodes
 from tests.schemas.conftest import registry_cluster
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, record
 from tests.waiting import until
@@ -79,6 +80,31 @@ async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_pat
         monkeypatch.undo()
         with pytest.raises(RegistryError, match="incompatible"):
             await coordinator.answer(calls.RegisterSchema("s", source("string", "")))
+
+
+async def test_c1_ids_that_only_the_lost_nodes_had_are_not_given_again(tmp_path):
+    async def register(node, text):
+        call = calls.RegisterSchema(text, SchemaSource(schema_type="AVRO", text=f'"{text}"'))
+        return (await node.schemas.ask(call)).version.schema_id
+
+    async with three_nodes(tmp_path, "offsets.topic.replication.factor=3", "min.insync.replicas=1") as three:
+        assert 1 == await register(three.nodes[1], "int")
+        await three.cluster.members[1].leave()
+        del three.nodes[1]
+        lost = await register(three.nodes[2], "long")
+        await three.close()
+        survivor = (await three.cluster.start_node(1, *three.settings)).node
+        await survivor.recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)
+        await until(survivor.failed.is_set)
+        await three.cluster.members[1].stop()
+        await three.start(1)
+        await three.nodes[1].schemas.ask(calls.SetSubjectLevel("s", Level.FULL))  # a write without an id
+        await three.stop(1)
+        await three.start(1)
+        assert (1, lost + SKIPPED_IDS) == (
+            await register(three.nodes[1], "int"),
+            await register(three.nodes[1], "null"),
+        )
 
 
 def any_changes(registry, chance):

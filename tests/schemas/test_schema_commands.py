@@ -1,11 +1,14 @@
 """`kraft schema`, `produce --schema`, `consume --decode`, and schemas in backups, against real nodes."""
 
 import json
+import re
 
 import pytest
 
+from schemas.model import SKIPPED_IDS
 from tests.schemas.conftest import registry_cluster
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, ORDERS, proto, record, text_of
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -120,6 +123,29 @@ async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source
     assert "c" not in await target.ok("GET", "/subjects")
 
 
+async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_differ(kraft, source, target):
+    for subject in "stu":
+        for schema in (ORDER, ORDER_WITH_NOTE):
+            await source.register(subject, schema)
+        await source.ok("PUT", f"/config/{subject}", json={"compatibility": "NONE"})
+    await source.ok("PUT", "/config", json={"compatibility": "FORWARD"})
+    arguments = ("schema", "import", "--from", source.cluster.url("/"))
+    assert "" == (await kraft(target, *arguments)).err
+    await source.ok("DELETE", "/subjects/s/versions/2")
+    await target.ok("DELETE", "/subjects/t/versions/2")
+    await source.ok("PUT", "/config/s", json={"compatibility": "FULL"})
+    for path in ("/config/t", "/config"):
+        await source.ok("DELETE", path)
+    again = await kraft(target, *arguments)
+    assert "0 of them are new" in again.out
+    assert [[1], [1], [1, 2]] == [await target.ok("GET", f"/subjects/{subject}/versions") for subject in "stu"]
+    advice = re.findall(r"kraft (schema compatibility .*)", again.err)
+    assert ["--set BACKWARD", "s --set FULL", "t --set default"] == [one.split(maxsplit=2)[2] for one in advice]
+    for line in advice:
+        await kraft(target, *line.split())
+    assert "" == (await kraft(target, *arguments)).err
+
+
 async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, source, target, tmp_path, monkeypatch):
     monkeypatch.setattr("broker.schemas.coordinator.PART_BYTES", 1)
     schemas = await fill(source)
@@ -140,6 +166,23 @@ async def test_some_topics_come_with_their_schemas_only(kraft, source, target, t
     await kraft(source, "backup", tmp_path / "some", *options[0])
     await kraft(target, "restore", tmp_path / "some", *options[1])
     assert ["a-value", "z"] == await target.ok("GET", "/subjects?deleted=true")
+    assert 5 + SKIPPED_IDS == await target.register("own", "int"), "records may name any id of the source (C1)"
+
+
+@pytest.mark.parametrize("options", [(), ("--topics", "b"), ("--prefix", "old-")], ids=["all", "none", "prefix"])
+async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, source, target, tmp_path, options):
+    await source.register("com.shop.Order", "int")
+    await source.cluster.create("b")
+    await kraft(source, "backup", tmp_path / "all")
+    later = await source.register("later", "long")
+    await kraft(target, "restore", tmp_path / "all", *options)
+    await target.cluster.members[1].stop()
+    started = await target.cluster.start_node(1)
+    await until(lambda: started.is_ready)
+    assert later + SKIPPED_IDS == await target.register("own", "string")
+    if "--prefix" in options:
+        await kraft(source, "restore", tmp_path / "all", *options)
+        assert later + 1 == await source.register("own", "string")
 
 
 async def test_a_restore_that_would_give_an_id_another_meaning_changes_nothing(kraft, source, target, tmp_path):

@@ -164,6 +164,8 @@ def _copies() -> list[Route]:
     return [
         _route(f"GET {CLUSTER}/schemas:export", own.get_export, ALTER_CLUSTER, "exportKraftSchemas",
                "Get all that the registry holds, page by page.", {JSON: own.RegistryPage}, query=own.ExportQuery),
+        _route(f"GET {CLUSTER}/schemas:highest-id", own.get_highest_id, LOGIN, "getKraftHighestSchemaId",
+               "Get the highest id that records may name.", {JSON: own.HighestSchemaId}),
         _route(f"POST {CLUSTER}/schemas:import", own.post_import, ALTER_CONFIGS, "importKraftSchemas",
                "Add schemas with their ids and versions.", {JSON: own.RegistryImport}, query=own.ImportQuery,
                about="Nothing is added if an id or a version means another schema here.", body=RegistryPart,

@@ -1,4 +1,4 @@
-"""`C/schemas:export` and `C/schemas:import`: a registry with all its ids, for backups and migrations."""
+"""A registry with all its ids, for backups and migrations: its export, its import, and its highest id."""
 
 from aiohttp import web
 
@@ -32,6 +32,16 @@ class RegistryPage(Answer):
 class RegistryImport(Answer):
     added_versions: int
     """Those that the registry did not have yet."""
+
+
+class HighestSchemaId(Answer):
+    highest_id: int
+    """A new schema gets the next one; 0 in a new registry."""
+
+
+async def get_highest_id(request: web.Request) -> web.Response:
+    check_cluster(context_of(request), request)
+    return json_reply(HighestSchemaId(highest_id=await ask(request, calls.GetHighestSchemaId())))
 
 
 async def get_export(request: web.Request) -> web.Response:
