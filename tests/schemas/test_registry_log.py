@@ -2,6 +2,8 @@
 
 import asyncio
 import random
+import subprocess
+import sys
 
 import pytest
 
@@ -139,3 +141,30 @@ def test_before_an_upgrade_no_topic_gets_a_setting_that_older_nodes_lack():
     image = Image.empty("c", cluster_metadata_version=3)
     with pytest.raises(RefusedError, match="kraft cluster upgrade"):
         check_topic_settings(image, ["confluent.value.schema.validation"])
+
+
+PROGRAM = """
+import asyncio, pathlib, sys
+from api.http.settings import HttpSettings
+from tests.clusters import RealCluster
+
+async def main():
+    async with RealCluster(pathlib.Path(sys.argv[1]), http=HttpSettings()) as cluster:
+        await cluster.create("t")
+        records = "/v3/clusters/-/topics/t/partitions/0/records"
+        await cluster.client.post(cluster.url(records), json={"value": {"type": "STRING", "data": "a"}})
+        for path in (records + "?format=schema", "/subjects", "/metrics", "/v3/clusters/-/health"):
+            assert (await cluster.client.get(cluster.url(path))).status == 200
+        host = cluster.running_nodes[0].coordinators.schema_host
+        assert not any(one._process for one in (host.worker, host.client.converter, host.client.validator))
+    libraries = ("avro", "fastavro", "jsonschema_rs", "google.protobuf", "grpc", "schemas.formats")
+    print([name for name in sys.modules if name.startswith(libraries)])
+
+asyncio.run(main())
+"""
+
+
+def test_a_node_that_meets_no_schema_imports_no_library_for_them_and_starts_no_worker(tmp_path, request):
+    command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
+    ran = subprocess.run(command, cwd=request.config.rootpath, capture_output=True, text=True, check=False)
+    assert (0, ["[]"]) == (ran.returncode, ran.stdout.splitlines()[-1:]), ran.stderr
