@@ -48,7 +48,19 @@ PAGE: Final = 1_000
 DEFAULT_LEVEL: Final = "default"
 
 
-@click.group(cls=LazyGroup, lazy=COMMANDS)
+class _SchemaCommands(LazyGroup):
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except RequestFailure as failure:
+            if failure.status == HTTPStatus.NOT_FOUND and failure.message.startswith("there is nothing at '/"):
+                raise Failure(
+                    "the node has no schema registry: upgrade all nodes, then kraft cluster upgrade"
+                ) from None
+            raise
+
+
+@click.group(cls=_SchemaCommands, lazy=COMMANDS)
 def schema() -> None:
     """Register, check and list schemas in Avro, JSON Schema and Protobuf.
 
