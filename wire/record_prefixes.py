@@ -4,16 +4,22 @@ from typing import Final
 
 _NULL: Final = 1
 """The size -1, as a varint."""
+HEADERS_MAX: Final = 20_000
+"""Of a batch: one of a MiB could have half a million."""
 
 
-def prefixes_of(data: bytes, count: int, size_bytes: int, *, of_keys: bool) -> set[bytes] | None:  # noqa: C901, PLR0912 - a call for each varint would double its cost
+def prefixes_of(  # noqa: C901, PLR0911, PLR0912, PLR0915 - a call for each varint would double its cost
+    data: bytes, count: int, size_bytes: int, *, of_keys: bool, header: bytes
+) -> tuple[set[bytes], set[bytes]] | None:
     """Return the different beginnings, of up to `size_bytes`, of the keys or values that are not null.
 
-    Returns None unless `data` has just `count` valid records, with the offsets from 0, no headers, and sizes and times
-    that take at most three bytes: `parse_records` then has the records or the reason.
+    Of records with a `header` that is not empty, the second set has the last such value instead. Returns None unless
+    `data` has just `count` valid records, with the offsets from 0, usual headers, and sizes and times that take at most
+    three bytes: `parse_records` then has the records or the reason.
     """
     found: set[bytes] = set()
-    position = 0
+    in_headers: set[bytes] = set()
+    position = key_at = headers_count = 0
     try:
         for index in range(count):
             at = position + 1
@@ -42,8 +48,7 @@ def prefixes_of(data: bytes, count: int, size_bytes: int, *, of_keys: bool) -> s
                     at += 1
                 if key_size & ~0x3FFE:
                     return None
-                if of_keys:
-                    found.add(data[at : at + min(size_bytes, key_size >> 1)])
+                key_at = at
                 at += key_size >> 1
             size = data[at]
             at += 1
@@ -56,12 +61,47 @@ def prefixes_of(data: bytes, count: int, size_bytes: int, *, of_keys: bool) -> s
                         at += 1
                 if size & ~0x1FFFFE:
                     return None
-                size >>= 1
-                if not of_keys:
-                    found.add(data[at : at + (size if size < size_bytes else size_bytes)])  # noqa: FURB136 - a call costs more
-                at += size
-            if data[at] or at + 1 != position or length & ~0x1FFFFE or offset != index << 1 or offset > 0x3FFF:
+            end = at + (size >> 1)
+            if length & ~0x1FFFFE or offset != index << 1 or offset > 0x3FFF:
                 return None
+            if of_keys:
+                at, size = key_at, key_size
+            if data[end] or end + 1 != position:
+                headers_count += data[end] >> 1
+                if headers_count > HEADERS_MAX or (named := _header_in(data, end, position, header)) is None:
+                    return None
+                if named and size != _NULL:
+                    in_headers.add(named)
+                    continue
+            if size != _NULL:
+                found.add(data[at : at + (size >> 1 if size < 2 * size_bytes else size_bytes)])
     except IndexError:
         return None
-    return found if position == len(data) else None
+    return (found, in_headers) if position == len(data) else None
+
+
+def _header_in(data: bytes, at: int, end: int, name: bytes) -> bytes | None:
+    """The last value of this header that is not empty, or no bytes. Raises IndexError.
+
+    None unless the headers fill `data` from `at` to `end`, are fewer than 64, and have names below 64 bytes and values
+    below 8 KiB.
+    """
+    found, count = b"", data[at]
+    if count & ~0x7E:
+        return None
+    at += 1
+    while count:
+        count -= 2
+        name_size = data[at]
+        name_at = at + 1
+        at = name_at + (name_size >> 1) + 1
+        size = data[at - 1]
+        if size > 0x7F:
+            size = size & 0x7F | data[at] << 7
+            at += 1
+        if name_size & ~0x7E or (size & ~0x3FFE and size != _NULL):
+            return None
+        if name_size >> 1 == len(name) and size > _NULL and data.startswith(name, name_at):
+            found = data[at : at + (size >> 1)]
+        at += size >> 1
+    return found if at == end else None

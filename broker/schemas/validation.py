@@ -18,11 +18,11 @@ from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_configs import KEY_VALIDATION, PAYLOAD_VALIDATION, VALUE_VALIDATION
 from schemas.errors import RegistryError
-from schemas.framing import PREFIX_BYTES, SchemaKey, frame_of, name_of
+from schemas.framing import KEY_HEADER, PREFIX_BYTES, VALUE_HEADER, SchemaKey, frame_of, name_of
 from schemas.subjects import subject_of
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
 from wire.record_batch import Buffer, Record, RecordBatch
-from wire.record_prefixes import prefixes_of
+from wire.record_prefixes import HEADERS_MAX, prefixes_of
 from wire.records import TIMESTAMP_MAX, TooManyHeadersError
 
 WAIT_S: Final = 5.0
@@ -31,7 +31,6 @@ SCHEMAS_MAX: Final = 100
 """Different ones in a batch that the node has to ask for."""
 QUICK_WEIGHT_MAX: Final = 2 * LOOP_WEIGHT_MAX
 """Enough for a batch of a MiB with records of a KiB."""
-QUICK_HEADERS_MAX: Final = 20_000
 _headers_of: Final = attrgetter("headers")
 
 
@@ -59,7 +58,7 @@ def passes_at_once(client: SchemaClient, validation: Validation, batches: list[R
     """
     if validation.checks_payloads:
         return False
-    left = QUICK_HEADERS_MAX
+    left = HEADERS_MAX
     try:
         for batch in batches:
             if _prefixes_pass(client, validation, batch):
@@ -79,8 +78,15 @@ def _prefixes_pass(client: SchemaClient, validation: Validation, batch: RecordBa
         return False
     data = batch.plain_records()
     for is_key, subject in validation.parts.items():
-        if (prefixes := prefixes_of(data, batch.record_count, PREFIX_BYTES, of_keys=is_key)) is None:
+        header = KEY_HEADER if is_key else VALUE_HEADER
+        found = prefixes_of(data, batch.record_count, PREFIX_BYTES, of_keys=is_key, header=header.encode())
+        if found is None:
             return False
+        prefixes, in_headers = found
+        for value in in_headers:
+            frame = frame_of(b"", [(header, value)], is_key=is_key)
+            if frame is None or not _are_known(client, validation, {frame.schema}, is_key=is_key):
+                return False
         for prefix in prefixes:
             known = client.kept(int.from_bytes(prefix)) if len(prefix) == PREFIX_BYTES and not prefix[0] else None
             if known is None or subject not in known.subjects:

@@ -6,6 +6,7 @@ The sides of a ratio are measured in turns. Ratios are of the node's CPU time, w
 import json
 import os
 import time
+from collections.abc import Sequence
 from functools import partial
 from statistics import median
 from typing import Final
@@ -21,6 +22,7 @@ from scripts.bench.raw_http import Connection, create_topic, encode_request, exp
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 from wire.record_batch import build_batch
+from wire.records import Header
 
 ROUNDS: Final = 5
 READS: Final = 500
@@ -29,6 +31,7 @@ VERSIONS_PER_SUBJECT: Final = 10
 REGISTRATION_MS_MAX: Final = 20
 VALIDATED_SHARE_MIN: Final = 0.5
 RECORD_BYTES: Final = 1024
+TRACE_HEADERS: Final = (("traceparent", b"0" * 55), ("source", b"shop"))
 
 Row = dict[str, object]
 
@@ -74,9 +77,9 @@ def known_schema(node: Node, connection: Connection) -> Row:
     return {"figure": "CPU of a schema by id / of a topic", "value": ratio, "bound": bound(ratio, at_most=1)}
 
 
-def validation(node: Node, records: int, seconds: float) -> Row:
+def validation(node: Node, records: int, headers: Sequence[Header], seconds: float) -> Row:
     value = prefix_of(1) + os.urandom(RECORD_BYTES)
-    batch = bytes(build_batch([(None, value, (), time.time_ns() // 1_000_000)] * records))
+    batch = bytes(build_batch([(None, value, headers, time.time_ns() // 1_000_000)] * records))
     produce = partial(produce_for, batch=batch, acks=1, in_flight=5, seconds=seconds)
 
     def bytes_per_cpu_s(topic: str) -> float:
@@ -85,7 +88,7 @@ def validation(node: Node, records: int, seconds: float) -> Row:
 
     share = median(bytes_per_cpu_s("t0") / bytes_per_cpu_s("plain") for _ in range(ROUNDS))
     return {
-        "figure": f"bytes a CPU second with ids validated / without, {records} records of 1 KiB a batch",
+        "figure": f"bytes a CPU second, ids validated / not, {records} records of 1 KiB, {len(headers)} headers",
         "value": share,
         "bound": bound(share, at_least=VALIDATED_SHARE_MIN),
     }
@@ -102,7 +105,8 @@ def main() -> None:
         create_topic(connection, "t0", confluent_value_schema_validation="true")
         fill(connection, chosen.versions)
         rows = [registration(connection, chosen.versions), known_schema(node, connection)]
-        rows += [validation(node, records, chosen.seconds) for records in (1, 15, 100, 900)]
+        for headers in ((), TRACE_HEADERS):
+            rows += [validation(node, records, headers, chosen.seconds) for records in (1, 15, 100, 900)]
     show("the schema registry of one node", rows, as_json=chosen.json)
 
 

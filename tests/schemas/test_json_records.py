@@ -203,9 +203,9 @@ async def test_a_worker_that_ends_is_replaced(api, name, number, is_blamed):
     assert 200 == (await api.write(name, json={"value": {"data": TEA}})).status
 
 
-async def produce(api, topic, *values, compression=Compression.NONE, **stamp):
+async def produce(api, topic, *values, compression=Compression.NONE, headers=(), **stamp):
     """Over the Kafka protocol; returns the answer for the partition."""
-    batch = build_batch([(None, value, (), 1) for value in values], compression=compression, **stamp)
+    batch = build_batch([(None, value, headers, 1) for value in values], compression=compression, **stamp)
     request = ProduceRequest(
         None, -1, 30_000, [TopicProduceData(topic, partition_data=[PartitionProduceData(0, batch)])]
     )
@@ -233,6 +233,25 @@ async def test_a_topic_that_validates_names_each_record_without_its_schema(api, 
     await api.ok("PUT", f"/config/{name}-value", json={"compatibility": "NONE"})
     await api.register(f"{name}-value", "int", node=2)
     assert 0 == (await produce(api, name, foreign)).error_code, "the node asks again before it refuses"
+
+
+async def test_a_header_that_names_a_schema_counts_instead_of_the_first_bytes(api, name):
+    good, foreign = prefix_of(await topic_with(api, name, ORDER, **VALIDATES)), prefix_of(2**30)
+    guid = b"\1" + uuid.UUID((await api.ok("GET", f"/subjects/{name}-value/versions/1"))["guid"]).bytes
+    for value, header, named, passes in (
+        2
+        * [  # the second time the node knows the schema
+            (good, "trace", foreign, True),
+            (foreign, "trace", good, False),
+            (foreign, "__value_schema_id", good, True),
+            (foreign, "__value_schema_id", guid, True),
+            (foreign, "__key_schema_id", guid, False),
+            (good, "__value_schema_id", foreign, False),
+            (good, "__value_schema_id", guid[:-1], False),
+            (good, "__value_schema_id", b"", True),
+        ]
+    ):
+        assert passes == (not (await produce(api, name, value, headers=[(header, named)])).error_code), (header, named)
 
 
 @pytest.mark.parametrize("node", [1, 2], ids=["leader", "other"])
