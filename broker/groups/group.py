@@ -130,13 +130,6 @@ class Group(ABC):
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
         """The error code for a sender that may not commit these offsets (fencing); NONE if it may."""
 
-    def lost_partitions(self, _commit: OffsetsToCommit, /) -> Collection[TopicPartition]:
-        """Those of an accepted commit that are not stored, since they belong to other members.
-
-        They are no error: many applications go on committing all partitions that they have ever read.
-        """
-        return ()
-
     def fetch_error(self, _member_id: str | None, _epoch: int, /) -> ErrorCode:
         """The error code for a member that may not read the committed offsets; NONE if it may."""
         return ErrorCode.NONE

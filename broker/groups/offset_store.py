@@ -67,12 +67,12 @@ class OffsetStore:
         group.renew_session(commit.member_id, now)
         limit = self._settings.offset_metadata_bytes_max
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
-        accepted, lost = {}, group.lost_partitions(commit)
+        accepted = {}
         expires_at_ms = None if commit.retention_ms is None else now.wall_ms + commit.retention_ms
         for partition, offset in commit.offsets.items():
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
-            elif partition not in lost:
+            else:
                 accepted[partition] = CommittedOffset(
                     offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms
                 )

@@ -71,11 +71,10 @@ FOUND_IN_SECONDS = (
     "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
     "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
-    "present_epochs_commit_anything", "sessions_forgotten_after_failover",
+    "old_epochs_commit_anything", "sessions_forgotten_after_failover",
 )  # fmt: skip
 FIRST_SEEDS = {
-    "revocations_forgotten_after_failover": 20,
-    "present_epochs_commit_anything": 4,
+    "revocations_forgotten_after_failover": 76,
     "failed_copies_count": 4,
     "former_receipts_count": 6,
     "no_broker_epoch_check_at_a_join": 25,

@@ -94,27 +94,29 @@ class ConsumerFacts(Group):
         if commit.generation_id < 0 and (not self.members or (in_transaction and has_no_member)):
             return ErrorCode.NONE
         member, refusal = self.find_member(commit.member_id, commit.instance_id)
-        if member is None or (
-            self._may_commit(member, commit) and not (in_transaction and self.lost_partitions(commit))
-        ):
+        if member is None:
             return refusal
+        if self._may_commit(member, commit) and not (in_transaction and self._names_lost_partition(member, commit)):
+            return ErrorCode.NONE
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def _may_commit(self, member: Member, commit: OffsetsToCommit) -> bool:
-        """An older epoch counts for the partitions that the member has held since then (KIP-1251)."""
+        """An older epoch counts for the partitions that the member has held since then (KIP-1251).
+
+        The present one counts for any partition, as in Kafka and in a classic group. Many applications commit all that
+        they have ever read, and most clients raise an exception if one partition of a commit is refused.
+        """
         epoch, holding, topic_ids = commit.generation_id, member.holding, self.context.image().topic_ids
         if not 0 <= epoch < holding.epoch:
             return epoch == holding.epoch >= 0
         held = (holding.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)
         return all(since is not None and since <= epoch for since in held)
 
-    def lost_partitions(self, commit: OffsetsToCommit, /) -> Collection[TopicPartition]:
-        """Kafka stores these too, so a commit that a client repeats with a newer epoch moves offsets back (G2)."""
-        member, topic_ids = self.members.get(commit.member_id), self.context.image().topic_ids
-        if member is None:
-            return ()
+    def _names_lost_partition(self, member: Member, commit: OffsetsToCommit) -> bool:
+        """A transaction with such a partition must abort: the next owner processes the same records (G2)."""
+        topic_ids = self.context.image().topic_ids
         known = ((one, (topic_ids[one.topic], one.partition)) for one in commit.offsets if one.topic in topic_ids)
-        return {one for one, partition in known if self._is_of_another(member, one.topic, partition)}
+        return any(self._is_of_another(member, one.topic, partition) for one, partition in known)
 
     def _is_of_another(self, member: Member, topic: str, partition: Partition) -> bool:
         if partition in self.members.holders:

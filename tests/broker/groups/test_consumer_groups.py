@@ -104,24 +104,21 @@ def test_a_commit_counts_for_what_the_member_has_held_since_its_epoch(group, a, 
     assert [ErrorCode.NONE, ErrorCode.NONE, STALE, ErrorCode.UNKNOWN_MEMBER_ID] == errors
 
 
-def test_a_commit_passes_over_the_partitions_of_others_unless_it_is_in_a_transaction(group, a, b):
+def test_the_present_epoch_commits_the_partitions_of_others_unless_it_is_in_a_transaction(group, a, b):
     def commit(member, offset):
         offsets = dict.fromkeys([TopicPartition("t", 0), TopicPartition("t", 3)], CommittedOffset(offset))
         asked = OffsetsToCommit("g", member.member_id, None, member.epoch, offsets, None)
         group.core.offsets.commit(-offset, asked, group.now)
         group.carry_out()
-        stored = group.core.offsets.committed("g").by_topic.get("t", {})
-        return {index: one.offset for index, one in stored.items()}, group.current.commit_error(
-            asked, in_transaction=True
-        )
+        assert dict.fromkeys(offsets, ErrorCode.NONE) == group.answers[-offset]
+        assert [offset, offset] == [group.successor().offset(*one) for one in offsets], "what succeeds is stored"
+        return group.current.commit_error(asked, in_transaction=True)
 
-    assert ({}, STALE) == commit(b, 1)
-    assert ({0: 2, 3: 2}, ErrorCode.NONE) == commit(a, 2)
+    assert [STALE, ErrorCode.NONE] == [commit(b, 1), commit(a, 2)]
     a.step("t0 t1")
-    assert ({0: 3, 3: 2}, STALE) == commit(a, 3), "the partition is on its way"
+    assert STALE == commit(a, 3), "the partition is on its way"
     b.step()
-    assert [({0: 3, 3: 4}, STALE), ({0: 5, 3: 4}, STALE)] == [commit(b, 4), commit(a, 5)]
-    assert ErrorCode.NONE == a.commit("t3")
+    assert [STALE, STALE] == [commit(b, 4), commit(a, 5)]
 
 
 def test_a_static_member_hands_its_partitions_to_its_next_process(group, a):

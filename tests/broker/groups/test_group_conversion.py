@@ -40,8 +40,11 @@ def test_there_and_back(group, old, fails_over):
     assert (REJOIN, "t0 t1", "") == (old.beat(), old.step(ALL), new.step())
     look()
     assert (REJOIN, "t0 t1", "t2 t3", ErrorCode.NONE) == (old.beat(), old.step("t0 t1"), new.step(), old.beat())
-    lost = group.commit(9, old.joined.member_id, old.joined.generation_id, partition=3)
-    assert (ErrorCode.NONE, [0]) == (group.code(lost), [*group.current.offsets.by_topic["t"]]), "it is passed over"
+    late, present = (
+        group.commit(9 - n, old.joined.member_id, old.joined.generation_id - n, partition=3) for n in (1, 0)
+    )
+    assert (ErrorCode.ILLEGAL_GENERATION, ErrorCode.NONE) == (group.code(late), group.code(present))
+    assert 9 == group.offset("t", 3)
     new.step(member_epoch=-1)
     assert ((GroupType.CLASSIC, False), REJOIN) == (look(), old.beat())
     old.join("t0 t1")

@@ -109,7 +109,7 @@ class Member(Client, ABC):
             member_id, (epoch, partition) = self.member_id, self.rng.choice(self._past)
             if isinstance(self, ConsumerMember) and self.rng.random() < 0.5:
                 epoch = self.epoch
-            offset = next(self._owners.offsets)
+            offset, is_late = next(self._owners.offsets), epoch < self.epoch
             topics = [OffsetCommitRequestTopic("", partition[0], [OffsetCommitRequestPartition(partition[1], offset)])]
             request, sent_s = OffsetCommitRequest(GROUP, epoch, member_id, topics=topics), self.cluster.loop.time()
             try:
@@ -119,7 +119,7 @@ class Member(Client, ABC):
             code = ErrorCode(answer.topics[0].partitions[0].error_code)
             self.outcomes[code.name if code else "ok"] += 1
             if not code:
-                self._owners.committed(member_id, partition, offset, sent_s)
+                self._owners.committed(member_id, partition, offset, sent_s, is_late=is_late)
 
 
 class ConsumerMember(Member):

@@ -41,9 +41,9 @@ def conversion_frees_partitions() -> Iterator[None]:
         yield
 
 
-@mutant("the present epoch of a member may commit the partitions of others", "G2", kind=GROUPS)
-def present_epochs_commit_anything() -> Iterator[None]:
-    with patch.object(ConsumerFacts, "_is_of_another", lambda *_: False):
+@mutant("every older epoch of a member may commit", "G2", kind=GROUPS)
+def old_epochs_commit_anything() -> Iterator[None]:
+    with patch.object(ConsumerFacts, "_may_commit", lambda _, one, commit: commit.generation_id <= one.holding.epoch):
         yield
 
 

@@ -52,9 +52,11 @@ class Owners:
         if self._removed_s.get(member_id, sent_s) < sent_s:
             del self._removed_s[member_id]
 
-    def committed(self, member_id: str, partition: Partition, offset: int, sent_s: float) -> None:
-        """A commit has succeeded; if it was stored, no other member may have been the owner all the while (G2)."""
-        owner = self.owner_of(partition) if offset in self._stored else None
+    def committed(self, member_id: str, partition: Partition, offset: int, sent_s: float, *, is_late: bool) -> None:
+        """A commit has succeeded. If it had an earlier epoch, no other member was the owner all the while (G2)."""
+        if offset not in self._stored:
+            raise ViolationError("G2", f"the commit of {member_id} at {sent_s:.4f} succeeds, and was not written")
+        owner = self.owner_of(partition) if is_late else None
         if owner is not None and owner[0] != member_id and owner[1] < sent_s:
             raise ViolationError("G2", f"{member_id} commits {partition} at {sent_s:.4f}, which {owner} reads")
 
