@@ -35,7 +35,7 @@ class GroupCoordinator:
         self.effects, self.groups = self.context.effects, self.context.groups
         self._loaded: dict[str, dict[int, list[KindRecord]]] = {}  # by group id and position in KINDS
         self._settings = settings
-        self.offsets = OffsetStore(self.effects, settings, self.groups, new_group=self._new)
+        self.offsets = OffsetStore(self.context, new_group=self._new)
         self.consumers = ConsumerRequests(self.context)
         self.shares = ShareCoordinator(self.context)
 
@@ -144,7 +144,7 @@ class GroupCoordinator:
             group = self.groups.get(group_id)
             for position, records in sorted(self._loaded.pop(group_id, {}).items()):
                 if group is not None and group.stored_count:
-                    self.context.journal.write(kind_record(one.key, None) for one in records)
+                    self.context.journal.repair(kind_record(one.key, None) for one in records)
                     continue
                 loaded = self.groups[group_id] = KINDS[position].load(group_id, records, self.context, now())
                 loaded.offsets = loaded.offsets if group is None else group.offsets

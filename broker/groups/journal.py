@@ -3,6 +3,7 @@
 Pure. A group changes its state, and hands the records of the change to the journal with a function that undoes it. All
 records of one call of the core make one write. Invariants:
 - after each call the groups are what the log says at its end: a refused write is undone;
+- a repair can't be undone, so it leads each write until the log has it: nothing is written on top of a damaged group;
 - an answer that waits with `when_committed` reveals only what the next coordinator will know too (G1).
 """
 
@@ -19,7 +20,7 @@ Outcome = Callable[[ErrorCode], None]
 
 @dataclass(eq=False, slots=True)
 class _Entry:
-    records: list[LogRecord] = field(default_factory=list)
+    records: list[LogRecord]
     undos: list[Undo] = field(default_factory=list)
     on_append: list[Outcome] = field(default_factory=list)
     on_commit: list[Outcome] = field(default_factory=list)
@@ -34,6 +35,7 @@ class Journal:
         self._effects = effects
         self._open: _Entry | None = None  # of the present call
         self._last: _Entry | None = None  # appended, and not committed yet
+        self._repairs: list[LogRecord] = []  # not appended yet
 
     def write(self, records: Iterable[LogRecord], undo: Undo | None = None) -> None:
         """Add to the write of this call. If it is refused, the functions run in reverse order.
@@ -44,6 +46,17 @@ class Journal:
         entry.records += records
         if undo is not None:
             entry.undos.append(undo)
+
+    def repair(self, records: Iterable[LogRecord]) -> None:
+        """Write what loading has corrected in the groups, however often the log refuses it."""
+        added = list(records)
+        self.write(added)
+        self._repairs += added
+
+    def repeat_repairs(self) -> None:
+        """Try the refused repairs again, ahead of a write that does not go through the journal."""
+        if self._repairs:
+            self.write(())
 
     def when_appended(self, on_outcome: Outcome) -> None:
         """Call with NONE when the write of this call can no longer be undone, or with the reason after it was."""
@@ -59,11 +72,12 @@ class Journal:
             entry.on_commit.append(on_outcome)
 
     def _begin(self) -> _Entry:
-        entry = self._open = _Entry()
+        entry = self._open = _Entry(self._repairs.copy())
 
         def appended() -> None:
             self._open, self._last = None, entry
             entry.undos.clear()
+            self._repairs.clear()
             _call_once(entry.on_append, ErrorCode.NONE)
 
         def committed(_: Now) -> None:

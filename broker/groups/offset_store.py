@@ -13,9 +13,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
-from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.groups.group import CONSUMER, Deadline, Group, GroupState, GroupType
+from broker.coordination.effects import Call, LogRecord, Now, Write
+from broker.groups.context import GroupContext
+from broker.groups.group import CONSUMER, Group, GroupState, GroupType
 from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record
@@ -29,18 +29,12 @@ NO_OFFSETS: Final = GroupOffsets()
 class OffsetStore:
     """Changes `Group.offsets` in the order of the log, and knows the changes that are still under way."""
 
-    def __init__(
-        self,
-        effects: Effects[Deadline],
-        settings: GroupSettings,
-        groups: dict[str, Group],
-        *,
-        new_group: Callable[[str, Now], Group],
-    ) -> None:
-        """`new_group` adds a group without members to `groups`, for offsets of an unknown one."""
-        self._effects = effects
-        self._settings = settings
-        self._groups = groups
+    def __init__(self, context: GroupContext, *, new_group: Callable[[str, Now], Group]) -> None:
+        """`new_group` adds a group without members to the context, for offsets of an unknown one."""
+        self._effects = context.effects
+        self._settings = context.settings
+        self._groups = context.groups
+        self._journal = context.journal
         self._new_group = new_group
         self._uncommitted: dict[str, Counter[TopicPartition]] = {}
         """By group: partitions whose offsets are in the log and not committed yet."""
@@ -252,6 +246,7 @@ class OffsetStore:
                 group.stored_count = 0
             answer(code)
 
+        self._journal.repeat_repairs()  # or records that were left over would bring the group back
         self._write_offsets(group, dict.fromkeys(offsets), answer=ended, more=group.tombstones())
 
     def existing_group(self, group_id: str) -> Group | None:

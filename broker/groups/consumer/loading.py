@@ -32,7 +32,7 @@ def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now
         holding = _only_own(member, holders)
         group.members.put(member.member_id, kept := replace(member, holding=holding))
         if holding != member.holding:
-            context.journal.write([records.holding_record(group_id, kept)])
+            context.journal.repair([records.holding_record(group_id, kept)])
         if (target := values[records.ConsumerGroupTargetAssignmentMemberKey].get(member.member_id)) is not None:
             group.targets[member.member_id] = records.read_target(target)
     epochs = [group.generation_id, *(member.holding.epoch for member in members)]
@@ -43,7 +43,7 @@ def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now
     group.generation_id = max(*epochs, *(one.epoch for one in values[records.ConsumerGroupMetadataKey].values()), 0)
     group.update_state(now)
     if left_over := [kind_record(key, None) for key, _ in loaded if not _counts(key, group)]:
-        context.journal.write(left_over)
+        context.journal.repair(left_over)
     return group
 
 

@@ -202,9 +202,10 @@ class Conversation:
             if self.is_prompt and self.in_doubt:
                 self.commit_log()
 
-    def successor(self) -> "Conversation":
+    def successor(self, *, refuses_repairs: bool = False) -> "Conversation":
         """The next coordinator, loaded from the log."""
         other = Conversation(is_prompt=self.is_prompt)
+        other.is_full = refuses_repairs
         other.settings, other.image = self.settings, self.image
         other.core = GroupCoordinator(self.settings, lambda: other.image)
         other.now_ms, other.log = self.now_ms, list(self.log)
@@ -215,6 +216,7 @@ class Conversation:
         list(other.core.start_groups(lambda: other.now))
         other.core.offsets.on_loaded(topics=self.image.topic_ids)
         other.carry_out()
+        other.is_full = False
         other.forget_deleted()
         return other
 

@@ -227,7 +227,8 @@ def test_a_write_that_is_refused_changes_nothing(group, a, b):
     assert GroupState.EMPTY is group.current.state, "a removal that was refused is tried again"
 
 
-def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b):
+@pytest.mark.parametrize("refuses_repairs", [False, True])
+def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b, refuses_repairs):
     """As when a new coordinator has only the first batches of a write."""
     first, second = (Consumer(group, name, "tu", instance_id="i") for name in ("first", "second"))
     settle(a, b, first)
@@ -237,7 +238,7 @@ def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b):
     whole = group.log
     for end in range(len(whole) + 1):
         group.log = whole[:end]
-        successor = group.successor()
+        successor = group.successor(refuses_repairs=refuses_repairs)
         survivor = Consumer(successor, "z", "tu")
         for _ in range(2):
             survivor.step()
@@ -254,6 +255,22 @@ def test_of_two_holders_in_the_log_the_earlier_one_keeps_the_partition(group, a,
     group.log.append(held)
     group = fail_over(group, a, b)
     assert ("", 4) == (b.step(), len(group.current.assignment_of("a")))
+
+
+def test_a_holding_that_was_corrected_is_stored_with_the_next_write_that_the_log_takes(group, a, b):
+    held = [record for record in group.log if record.key == b"\0\x08\0\1g\0\1a"][-1]
+    settle(a, b)
+    group.log.append(held)
+    a.group = group = group.successor(refuses_repairs=True)
+    group.is_full = True
+    assert ErrorCode.COORDINATOR_NOT_AVAILABLE == a.beat(member_epoch=-1)
+    group.is_full = False
+    a.step(member_epoch=-1)
+    assert [] == group.successor().current.assignment_of("b")
+    b.group = group
+    assert ALL == b.step()
+    Consumer(group, "c", "u").step()
+    assert 4 == len(group.successor().current.assignment_of("b")), "the repair is not written again"
 
 
 @pytest.mark.parametrize(

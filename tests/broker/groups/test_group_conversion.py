@@ -147,3 +147,20 @@ def test_a_conversion_that_is_cut_short_leaves_the_classic_member_its_partitions
         successor = group.successor()
         assert "" == Consumer(successor, "next").step()
         assert 4 == len(successor.successor().current.assignment_of(old.joined.member_id))
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_the_rest_of_a_cut_conversion_never_comes_back_though_the_log_refuses_its_deletion(group, old, is_deleted):
+    began = len(group.log)
+    Consumer(group, "new").step()
+    whole = group.log
+    for end in range(began, [record.value for record in whole].index(None, began)):
+        group.log = whole[: end + 1]
+        successor = group.successor(refuses_repairs=True)
+        successor.leave(old.joined.member_id)
+        if is_deleted:
+            assert ErrorCode.NONE == successor.code(successor.delete_group())
+            assert {} == successor.successor().core.groups
+        else:
+            assert ALL == Consumer(successor, "next").step()
+            assert ["next"] == [one.member_id for one in successor.successor().current.members]
