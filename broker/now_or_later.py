@@ -35,6 +35,14 @@ def then(
     return begin(result) if isinstance(result, CoroutineType) else result
 
 
+def settle(promised: asyncio.Future[T], answer: NowOrLater[T]) -> None:
+    """Give a future the outcome of `answer`, unless it is cancelled; that cancels `answer` too."""
+    if isinstance(answer, asyncio.Future):
+        _pass_on(answer, lambda whole: whole, promised)
+    elif not promised.done():
+        promised.set_result(answer)
+
+
 def _pass_on(answer: asyncio.Future[Any], convert: Callable[[Any], Any], converted: asyncio.Future[Any]) -> None:
     def on_answer(_: object) -> None:
         if answer.cancelled() or converted.done():

@@ -8,7 +8,7 @@ Listeners only read a group: they change it through `GroupHost`.
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from enum import Enum, StrEnum
+from enum import StrEnum
 from typing import ClassVar, Final, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
@@ -39,7 +39,7 @@ class GroupState(StrEnum):
     DEAD = "Dead"
 
 
-class Event(Enum):
+class Event(StrEnum):
     """What a deadline is for."""
 
     SESSION = "a member sent nothing for its session timeout"

@@ -14,6 +14,7 @@ from broker.access.identity import Identity
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
+from broker.coordination.turn_limit import TurnLimit
 from broker.errors import OutcomeUnknownError
 from broker.groups.classic.member import Joining
 from broker.groups.consumer.heartbeats import Heartbeat
@@ -35,6 +36,8 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 EXPIRING_AT_ONCE: Final = 20
+HEARTBEATS_AT_ONCE: Final = 20
+"""Of those that may change a group of KIP-848. In a rebalance all members of a large group send one."""
 
 Response = TypeVar("Response")
 
@@ -53,6 +56,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
         self.settings = settings
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
+        self._heartbeats = TurnLimit(context.shards.loop, HEARTBEATS_AT_ONCE)
         self.audit = OffsetAudit(context.shards.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
 
@@ -105,8 +109,15 @@ class GroupHost(CoordinatorHost[GroupShard]):
             shard.execute(lambda *_: None)
         return code
 
+    def renew_consumer(self, beat: Heartbeat) -> ConsumerGroupHeartbeatResponse | None:
+        """Answer a heartbeat that only renews a session; None if it needs `consumer_heartbeat`. Raises as `shard`."""
+        return self.shard(beat.request.group_id).execute(lambda core, now: core.consumers.renew(beat, now))
+
     def consumer_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
         """Answer when the log has committed what the answer reveals (KIP-848)."""
+        return self._heartbeats.run(partial(self._ask_heartbeat, beat))
+
+    def _ask_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
         answer = self._ask(beat.request.group_id, lambda core, call, now: core.consumers.heartbeat(call, beat, now))
         return _or_refusal(answer, ConsumerGroupHeartbeatResponse)
 

@@ -11,13 +11,17 @@ import argparse
 import asyncio
 import contextlib
 import mmap
+import random
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
+from uuid import UUID
 
+from broker.groups.assigning.assignors import ASSIGNORS
+from broker.groups.assigning.subscriptions import TopicSize
 from scripts.bench import consumer_protocol
 from scripts.bench.bounds import probe
 from scripts.bench.kafka import cpu_s, create
@@ -295,6 +299,19 @@ def measure_longest_turn(directory: str | None, *, members: int) -> dict[str, fl
         return {"callback": 1000 * figures[probe.CALLBACK], "turn": 1000 * figures[probe.TURN]}
 
 
+def measure_different_subscriptions(*, members: int) -> float:
+    """The ms of CPU time of the slower assignor, if each member has its own half of 1,000 topics."""
+    rng = random.Random(1)  # noqa: S311 - no secret
+    topics = {f"t{n:04}": TopicSize(UUID(int=n), LARGE_PARTITIONS // 1000) for n in range(1000)}
+    subscriptions = {f"m{n}": frozenset(rng.sample(list(topics), len(topics) // 2)) for n in range(members)}
+    times_s = []
+    for assign in ASSIGNORS.values():
+        before_s = time.process_time()
+        assign(subscriptions, topics, {})
+        times_s.append(time.process_time() - before_s)
+    return 1000 * max(times_s)
+
+
 def compare_consumer_protocol(directory: str | None, *, members: int, alone: bool) -> list[dict[str, object]]:
     theirs: dict[str, float] = {}
     with tempfile.TemporaryDirectory(prefix="kraft-bench-", dir=directory) as folder:
@@ -307,6 +324,7 @@ def compare_consumer_protocol(directory: str | None, *, members: int, alone: boo
         except AbsentError as absent:
             print(f"Kafka is absent. Get it {absent}", file=sys.stderr)
     ours |= measure_longest_turn(directory, members=members)
+    ours["different"] = measure_different_subscriptions(members=members)
     rows = {
         "given up": ("100 members, 300 partitions: given up by others when one leaves", 0),
         "after their heartbeat s": ("a new member has its share, s after the others' next heartbeat", 1.5),
@@ -314,6 +332,7 @@ def compare_consumer_protocol(directory: str | None, *, members: int, alone: boo
         "idle": (f"{members:,} members that send heartbeats, % of a core", 5),
         "callback": (f"{LARGE_PARTITIONS:,} partitions for {members:,} members: longest callback, ms", 100),
         "turn": ("the same, longest turn with all heartbeats that have come meanwhile, ms", 100),
+        "different": ("the assignor alone, if each member has its own 500 of 1,000 topics, ms", 100),
     }
     return [
         {

@@ -31,8 +31,11 @@ def handle(
     context = caller.listener.context
     if header.api_version < OWN_ID_SINCE and request.member_epoch == JOIN_EPOCH and not request.member_id:
         request = structs.replace(request, member_id=str(uuid.uuid4()))
+    beat = Heartbeat(request, header.client_id or "", f"/{caller.address}")
     try:
         check_groups(context.node.image, "group.protocol=consumer")
+        if (renewed := context.node.groups.renew_consumer(beat)) is not None:
+            return renewed
         stored = context.node.groups.pattern_of(request.group_id, request.member_id)
     except RefusedError as refused:
         return refusal_of(refused)
@@ -40,7 +43,6 @@ def handle(
     matches = None
     if pattern and request.member_epoch >= JOIN_EPOCH:
         matches = context.pattern_matches.find(pattern, caller.identity)
-    beat = Heartbeat(request, header.client_id or "", f"/{caller.address}")
     if isinstance(matches, asyncio.Future):
         return asyncio.ensure_future(_when_matched(caller, beat, matches))
     return context.node.groups.consumer_heartbeat(beat if matches is None else beat._replace(matches=matches))

@@ -2,7 +2,7 @@
 
 Pure. Invariant: each partition of a subscribed topic goes to exactly one of its subscribers. Members with the same
 subscription, and topics with the same subscribers, are handled together, so the usual group costs time in proportion
-to its members plus its partitions.
+to its members plus its partitions. Each distinct subscription adds time in proportion to its topics.
 """
 
 import heapq

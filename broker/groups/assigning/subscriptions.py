@@ -43,6 +43,11 @@ class Subscriptions:
         """The topics of all members, whether they exist or not."""
         return self._topics.keys()
 
+    @property
+    def names_count(self) -> int:
+        """Of all distinct subscriptions together."""
+        return sum(map(len, self._shared))
+
     def add(self, names: Names) -> Names:
         """Count a member's subscription; returns the equal set that the member should keep in its place."""
         shared = self._shared.setdefault(names, names)

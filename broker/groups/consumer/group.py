@@ -28,6 +28,8 @@ from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH
 ASSIGNED_PER_MS: Final = 10
 """After an assignment a group waits 1 ms for so many members and partitions. That is some 20 times as long as the work
 took, so members that join together share one assignment."""
+NAMES_PER_MS: Final = 100
+"""And 1 ms for so many topic names in its distinct subscriptions, which are most of the work if members differ."""
 
 
 class ConsumerGroup(ConsumerFacts):
@@ -137,12 +139,15 @@ class ConsumerGroup(ConsumerFacts):
 
     # ---- the target assignment
 
+    def is_up_to_date(self) -> bool:
+        """Whether the assignment is known to fit the members and the topics."""
+        return self.generation_id <= self.assignment_epoch and self.context.image().applied_index == self._checked_index
+
     def assign_if_due(self, now: Now) -> None:
         """Make a new assignment if members or their topics have changed, unless the last one is too recent."""
-        image, is_outdated = self.context.image(), self.generation_id > self.assignment_epoch
-        is_checked = not is_outdated and image.applied_index == self._checked_index
-        if is_checked or now.monotonic_ms < self._next_assignment_ms:
+        if now.monotonic_ms < self._next_assignment_ms or self.is_up_to_date():
             return
+        image, is_outdated = self.context.image(), self.generation_id > self.assignment_epoch
         self._checked_index = image.applied_index
         topics = self.members.subscriptions.existing_topics(image)
         if not is_outdated and topics == self.assigned_topics:
@@ -151,7 +156,8 @@ class ConsumerGroup(ConsumerFacts):
         size = len(self.members) + sum(topic.partitions_count for topic in topics.values())
         default_ms = self.context.settings.consumer_assignment_interval_ms
         interval_ms = self.context.number(self.group_id, CONSUMER_ASSIGNMENT_INTERVAL, default_ms)
-        self._next_assignment_ms = now.monotonic_ms + max(interval_ms, size // ASSIGNED_PER_MS)
+        pause_ms = size // ASSIGNED_PER_MS + self.members.subscriptions.names_count // NAMES_PER_MS
+        self._next_assignment_ms = now.monotonic_ms + max(interval_ms, pause_ms)
         if not is_outdated and not changed:
             self.assigned_topics = topics
             return

@@ -128,6 +128,29 @@ def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
     _answer_member(group, member, beat, answer, now)
 
 
+def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeartbeatResponse | None:
+    """A short way to the answer of `stay`, if nothing but the session changes; else None, and nothing has changed."""
+    request = beat.request
+    member = group.members.get(request.member_id)
+    if member is None or member.protocols or member.interest.pattern or member.member_id in group.unsent:
+        return None
+    has_news = (
+        request.topic_partitions is not None
+        or request.subscribed_topic_names is not None
+        or request.subscribed_topic_regex is not None
+        or request.server_assignor is not None
+        or request.rack_id is not None
+        or request.rebalance_timeout_ms != UNCHANGED
+        or request.instance_id not in (None, member.instance_id)
+        or (beat.client_id, beat.client_host) != (member.client_id, member.client_host)
+    )
+    has_epoch = request.member_epoch == member.holding.epoch == member.holding.previous_epoch
+    if has_news or not (has_epoch and group.is_settled(member) and group.is_up_to_date()):
+        return None
+    group.restart_session(member, now)
+    return _response(group, member, has_assignment=False)
+
+
 def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: Answer, now: Now) -> None:
     member = _find(group, request)
     if request.member_epoch == STATIC_LEAVE_EPOCH:

@@ -17,7 +17,11 @@ from broker.groups.consumer.heartbeats import Heartbeat
 from broker.groups.context import GroupContext
 from broker.groups.group import Group, GroupState
 from wire.errors import ErrorCode, RefusedError
-from wire.messages.consumer_group_heartbeat import JOIN_EPOCH, ConsumerGroupHeartbeatRequest
+from wire.messages.consumer_group_heartbeat import (
+    JOIN_EPOCH,
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+)
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest
 
@@ -41,6 +45,11 @@ class ConsumerRequests:
                 self.convert_if_classic(group, now)
         except RefusedError as refused:
             answer(heartbeats.refusal_of(refused))
+
+    def renew(self, beat: Heartbeat, now: Now) -> ConsumerGroupHeartbeatResponse | None:
+        """The answer to a heartbeat that only renews a session, as nearly all do; None if it needs `heartbeat`."""
+        group = self._context.groups.get(beat.request.group_id)
+        return heartbeats.renew(group, beat, now) if isinstance(group, ConsumerGroup) else None
 
     def _find(self, request: ConsumerGroupHeartbeatRequest, now: Now) -> ConsumerGroup:
         """The group of the request; a member that joins creates or converts it."""

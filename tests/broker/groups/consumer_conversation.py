@@ -41,7 +41,10 @@ class Consumer:
         fields = {"group_id": "g", "member_id": self.member_id, "instance_id": self.fields.get("instance_id")} | fields
         group, beat = self.group, Heartbeat(ConsumerGroupHeartbeatRequest(**fields), "c", "/h", self.matches)
         call = next(group._calls)
-        group.core.consumers.heartbeat(call, beat, group.now)
+        if (renewed := group.core.consumers.renew(beat, group.now)) is None:
+            group.core.consumers.heartbeat(call, beat, group.now)
+        else:
+            group.answers[call] = renewed
         group.carry_out()
         return call
 

@@ -1,14 +1,17 @@
 """Groups of KIP-848: each partition gets an owner (G3) and never a second one (G1), and commits follow it (G2)."""
 
+from functools import partial
+
 import pytest
 from msgspec import structs
 
-from broker.groups.consumer.heartbeats import Matches
+from broker.groups.consumer.heartbeats import Heartbeat, Matches
 from broker.groups.group import GroupState
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from tests.broker.groups.consumer_conversation import Consumer, conversation, fail_over, settle
 from tests.broker.groups.conversation import image_with
 from wire.errors import ErrorCode
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 
 ALL = "t0 t1 t2 t3"
 STALE = ErrorCode.STALE_MEMBER_EPOCH
@@ -49,6 +52,50 @@ def test_a_settled_member_costs_no_write_and_gets_its_assignment_only_if_it_asks
     assert None is a.answer.assignment
     a.step(ALL, **a.fields)
     assert (True, written) == (a.answer.assignment is not None, len(group.log))
+
+
+@pytest.mark.parametrize(
+    "news",
+    [
+        {"topic_partitions": []},
+        {"subscribed_topic_names": ["u"]},
+        {"subscribed_topic_regex": "u"},
+        {"server_assignor": "range"},
+        {"rack_id": "r"},
+        {"rebalance_timeout_ms": 1},
+        {"instance_id": "i"},
+        {"member_epoch": 1},
+        {"member_epoch": -1},
+        {"member_id": "b"},
+    ],
+    ids=str,
+)
+def test_only_a_heartbeat_without_news_takes_the_short_way(group, a, news):
+    settle(a)
+    quiet = Heartbeat(ConsumerGroupHeartbeatRequest("g", "a", a.epoch), "c", "/h")
+    renew = partial(group.core.consumers.renew, now=group.now)
+    group.core.consumers.heartbeat(0, quiet, group.now)
+    assert [(0, renew(quiet))] == group.core.effects.take_answers()
+    assert None is renew(quiet._replace(request=structs.replace(quiet.request, **news)))
+    assert [None, None] == [renew(quiet._replace(client_id="d")), renew(quiet._replace(client_host="/i"))]
+    group.image = image_with(2, t=5)
+    assert None is renew(quiet)
+
+
+def test_the_pause_after_an_assignment_grows_with_the_distinct_subscriptions():
+    def pause_ms(names_of):
+        group = conversation()
+        for number in range(20):
+            Consumer(group, f"m{number}", subscribed_topic_names=["t", *names_of(number)]).send()
+        group.wait(1_000)
+        Consumer(group, "assigned").step()
+        began_ms, late = group.now_ms, Consumer(group, "late")
+        while late.step() == "" and group.current.state is GroupState.ASSIGNING:
+            assert group.now_ms - began_ms < 1_000
+        return group.now_ms - began_ms
+
+    assert 10 == pause_ms(lambda _: [f"n{at}" for at in range(500)])
+    assert 105 == pause_ms(lambda number: [f"n{number + at}" for at in range(500)])
 
 
 def test_a_member_that_leaves_frees_its_partitions_at_once(group, a, b):
