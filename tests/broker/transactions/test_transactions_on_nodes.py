@@ -280,7 +280,7 @@ async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verificat
         return await call(*arguments)
 
     monkeypatch.setattr(writer.node.transactions, "call_coordinator", delete_first)
-    topics = [TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(0, 7)])]
+    topics = [TxnOffsetCommitRequestTopic("t", partitions=[TxnOffsetCommitRequestPartition(0, 7)])]
     with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
         request = TxnOffsetCommitRequest("w", "g", *writer.producer, topics=topics)
         answer = await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, 5)
