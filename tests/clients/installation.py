@@ -111,8 +111,18 @@ def java_applications() -> list[str]:
     return [*JAVA, "-Xmx512m", "-cp", f"{folder / 'lib/*'}:{folder}"]
 
 
-def _maven_copy(folder: Path) -> None:
+def kafka_servers() -> list[str]:
+    """Java with the class path of Kafka's broker and MirrorMaker 2."""
+    folder = _installed("kafka-servers", ["pom.xml"], _maven_jars, needs=("java", "mvn"))
+    return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*")]
+
+
+def _maven_jars(folder: Path) -> None:
     _run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder)
+
+
+def _maven_copy(folder: Path) -> None:
+    _maven_jars(folder)
     _run(["javac", "-nowarn", "-cp", "lib/*", *(file.name for file in folder.glob("*.java"))], folder)
 
 
