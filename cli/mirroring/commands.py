@@ -7,21 +7,22 @@ import signal
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from cli.client.http_client import DEFAULT_TIMEOUT_S
+from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
+from cli.client.other_registry import registry_client
 from cli.completion import complete_topics
 from cli.copying.arguments import topic_pattern
 from cli.mirroring import promotion
-from cli.mirroring.acls import AclCopier
 from cli.mirroring.mirror_run import MirrorChoices, MirrorRun
 from cli.mirroring.progress import MirrorProgress, summary_text
 from cli.mirroring.source import Source
 from cli.mirroring.source_connection import Address
-from cli.mirroring.source_login import read_source_login
+from cli.mirroring.source_login import read_registry_access, read_source_login
 from cli.mirroring.target import THREADS_MAX, Target
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
@@ -45,6 +46,11 @@ def source_addresses(text: str) -> list[Address]:
 
 def _source_options(function: Callable[..., None]) -> Callable[..., None]:
     for option in (
+        click.option(
+            *("--schemas", "registry_url"),
+            metavar="URL",
+            help="Copy the schemas of this registry with their ids; its login is in --from-config.",
+        ),
         click.option(
             *("--groups", "group_pattern"),
             type=topic_pattern,
@@ -95,6 +101,7 @@ def mirror(
     addresses: list[Address] | None,
     config: Path | None,
     group_pattern: re.Pattern[str] | None,
+    registry_url: str | None,
     pattern: re.Pattern[str] | None,
     copies_acls: bool,
     replication_factor: int | None,
@@ -122,14 +129,22 @@ def mirror(
         is_group_selected=_selection(group_pattern),
         replication_factor=replication_factor,
         stops=once,
+        copies_acls=copies_acls,
+        registry=_registry(registry_url, config),
         timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
     )
     source = Source(addresses, read_source_login(config))
-    asyncio.run(_mirror(source, _target(), choices, copies_acls=copies_acls, needs_topics=pattern is not None))
+    asyncio.run(_mirror(source, _target(), choices, needs_topics=pattern is not None))
 
 
 def _selection(pattern: re.Pattern[str] | None) -> Callable[[str], object]:
     return (lambda _: True) if pattern is None else pattern.fullmatch
+
+
+def _registry(url: str | None, config: Path | None) -> tuple[HttpClient, str] | None:
+    if url is None:
+        return None
+    return registry_client(url, read_registry_access(config), option="--schemas", login_option="--from-config")
 
 
 def _target() -> Target:
@@ -148,9 +163,7 @@ async def _running(source: Source, target: Target, choices: MirrorChoices) -> As
         yield MirrorRun(source, target, progress, choices)
 
 
-async def _mirror(
-    source: Source, target: Target, choices: MirrorChoices, *, copies_acls: bool, needs_topics: bool
-) -> None:
+async def _mirror(source: Source, target: Target, choices: MirrorChoices, *, needs_topics: bool) -> None:
     async with _running(source, target, choices) as run:
         if not run.topics.selected():
             nothing = "has no such topic" if needs_topics else "has no topic"
@@ -158,8 +171,7 @@ async def _mirror(
             if needs_topics and choices.stops:
                 raise Failure(f"--topics matches whole names, and the source {nothing}", ExitCode.NOT_FOUND)
             run.troubles.notice_once(f"The source {nothing}.")
-        steps = {"the ACLs": AclCopier(source, target, run.troubles).copy} if copies_acls else {}
-        working = asyncio.ensure_future(run.supervise(run.copy_once(steps) if choices.stops else run.run_on(steps)))
+        working = asyncio.ensure_future(run.supervise(run.copy_once() if choices.stops else run.run_on()))
         received = _cancel_on_signals(working)
         with contextlib.suppress(asyncio.CancelledError):
             await working
@@ -201,6 +213,7 @@ def promote(
     addresses: list[Address] | None,
     config: Path | None,
     group_pattern: re.Pattern[str] | None,
+    registry_url: str | None,
     force: bool,
 ) -> None:
     """Make mirrored topics writable, when their producers at the source have stopped. This can't be undone.
@@ -214,8 +227,18 @@ def promote(
     """  # noqa: D301 - click's mark for "keep these lines"
     if force == (addresses is not None):
         raise click.UsageError("Give either --from SERVERS, or --force if the source is lost.")
+    if force and (registry_url or group_pattern):
+        raise click.UsageError("--force copies nothing more, so it goes with neither --schemas nor --groups.")
     source = None if addresses is None else Source(addresses, read_source_login(config))
-    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), group_pattern))
+    choices = MirrorChoices(
+        is_topic_selected=bool,
+        is_group_selected=_selection(group_pattern),
+        stops=True,
+        evens_ends=True,
+        registry=_registry(registry_url, config),
+        timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
+    )
+    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), choices))
     if current().is_machine_readable:
         print_rows(current(), (), rows)
         return
@@ -225,19 +248,12 @@ def promote(
 
 
 async def _promote(
-    source: Source | None, target: Target, names: Sequence[str], group_pattern: re.Pattern[str] | None
+    source: Source | None, target: Target, names: Sequence[str], choices: MirrorChoices
 ) -> list[dict[str, Any]]:
     rows = await promotion.find_topics(target, names)
     mirrors = {name: row for name, row in rows.items() if "mirror_source" in row}
     if source is not None:
-        choices = MirrorChoices(
-            is_topic_selected=mirrors.__contains__,
-            is_group_selected=_selection(group_pattern),
-            stops=True,
-            evens_ends=True,
-            timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
-        )
-        async with _running(source, target, choices) as run:
+        async with _running(source, target, replace(choices, is_topic_selected=mirrors.__contains__)) as run:
             await run.supervise(promotion.catch_up(run, rows, timeout_s=choices.timeout_s))
     await asyncio.gather(*(promotion.open_topic(target, row) for row in mirrors.values()))
     return [{"topic_name": name, "was_mirror": name in mirrors} for name in names]

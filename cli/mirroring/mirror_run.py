@@ -6,13 +6,15 @@ subject. A bug in any task ends the command.
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 from cli.client.cluster_partitions import Row
+from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import names_text, time_text
+from cli.mirroring.acls import AclCopier
 from cli.mirroring.feed import HERE, Backoff, Feed, Totals
 from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher, wait_for_event
 from cli.mirroring.groups import GroupCopier
@@ -32,6 +34,7 @@ SHOW_S: Final = 0.5
 LOOK_S: Final = 0.02
 METADATA: Final = "the leaders"
 TOPICS: Final = "the topics"
+SCHEMAS: Final = "the schemas"
 LOSSES_MAX: Final = 100
 """How many of the last losses a document lists."""
 
@@ -50,6 +53,9 @@ class MirrorChoices:
     """Whether to stop at the ends that it first sees."""
     evens_ends: bool = False
     """Whether each log must then end here at exactly that offset."""
+    copies_acls: bool = False
+    registry: tuple[HttpClient, str] | None = None
+    """The client of a schema registry, and the path before its routes."""
     timeout_s: float
     """How long a run that stops waits without any progress."""
 
@@ -81,6 +87,13 @@ class MirrorRun:
             replication_factor=choices.replication_factor,
         )
         self.groups = GroupCopier(source, target, troubles, self.feeds, choices.is_group_selected)
+        self._steps: dict[str, Step] = (
+            {"the ACLs": AclCopier(source, target, troubles).copy} if choices.copies_acls else {}
+        )
+        if choices.registry is not None:
+            from cli.mirroring.registry import RegistryCopier  # noqa: PLC0415 - only --schemas needs the registry's code
+
+            self._steps[SCHEMAS] = RegistryCopier(choices.registry, target, troubles, follows=not choices.stops).copy
         self._fetchers: dict[int, Fetcher] = {}
         self._feed_tasks: dict[Feed, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -113,11 +126,13 @@ class MirrorRun:
 
     # ---- a run without an end
 
-    async def run_on(self, steps: Mapping[str, Step]) -> None:
-        """`steps`: what else to copy, by its subject. The first attempt at each comes before any record."""
-        for subject, step in steps.items():
+    async def run_on(self) -> None:
+        """The first attempt at ACLs and schemas comes before any record."""
+        for subject, step in self._steps.items():
             await self._attempt(subject, step)
-            self._start(self._every(TOPICS_S, partial(self._attempt, subject, step)))
+            self._start(
+                self._every(GROUPS_S if subject == SCHEMAS else TOPICS_S, partial(self._attempt, subject, step))
+            )
         self._start(self._every(GROUPS_S, self.groups.copy))
         while True:
             self._totals.topics_are_stale.clear()
@@ -150,11 +165,13 @@ class MirrorRun:
             self._context.leaders_are_stale.set()
             await asyncio.sleep(backoff.next_pause_s())
 
-    async def copy_once(self, steps: Mapping[str, Step]) -> None:
+    async def copy_once(self) -> None:
         """As `run_on`, with the groups' offsets after the records. What is missing afterwards has a trouble."""
-        for subject, step in steps.items():
+        for subject, step in self._steps.items():
             await self._complete(subject, step)
         await self._copy_to_ends()
+        if SCHEMAS in self._steps:  # again, for the last records
+            await self._complete(SCHEMAS, self._steps[SCHEMAS])
         await self._complete("the offsets", partial(self.groups.copy, is_last=True))
         if self.troubles.may_pass(METADATA):  # its effects have their own troubles
             self.troubles.clear(METADATA, goes_on=False)
@@ -277,7 +294,7 @@ class MirrorRun:
             "records_count": self._totals.records_count,
             "size_bytes": self._totals.size_bytes,
             "bytes_per_s": self._progress.bytes_per_s,
-            "lag": None if None in lags else sum(filter(None, lags)),
+            "lag": None if None in lags or not self.topics.has_followed else sum(filter(None, lags)),
             "lost": self._lost[-LOSSES_MAX:],
             "troubles": self.troubles.shown,
         }

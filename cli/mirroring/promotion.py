@@ -61,7 +61,7 @@ async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float)
     _check_quiet(first, first)
     await asyncio.sleep(QUIET_S)
     _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
-    await run.copy_once({})
+    await run.copy_once()
     run.troubles.show(is_last=True)
     if run.troubles.shown:
         raise Failure(f"the copy is not complete: {NOT_PROMOTED}")

@@ -14,10 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from cli.client.client_properties import certificates_in, login_in, read_properties, security_protocol_in
+from cli.client.http_client import trusting_context
+from cli.client.login import Login, ServerAccess
 from cli.terminal.failure import ExitCode, Failure
-from kraft.tls.contexts import client_context, public_client_context
+from kraft.tls.contexts import client_context
 
 _PEM: Final = b"-----BEGIN "
+_REGISTRY: Final = "schema.registry."
+_AUTHORITIES: Final = ("ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem")
 _JAVA_STORES: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 """The first bytes of JKS and JCEKS."""
 
@@ -43,31 +47,44 @@ def read_source_login(path: Path | None) -> SourceLogin:
     return SourceLogin(tls, found["sasl.mechanism"].upper(), user, password)
 
 
+def read_registry_access(path: Path | None) -> ServerAccess:
+    """The login and the authority for a schema registry, by the settings of Confluent's clients. Raises Failure."""
+    if path is None:
+        return ServerAccess()
+    found = read_properties(path)
+    user, _, password = found.get(f"{_REGISTRY}basic.auth.user.info", found.get("basic.auth.user.info", "")).partition(
+        ":"
+    )
+    login = Login(user, _password=password) if user else None
+    return ServerAccess(login, authority=_TlsSettings(path, found).authorities(_REGISTRY))
+
+
 class _TlsSettings:
     def __init__(self, path: Path, found: Mapping[str, str]) -> None:
         self._path = path
         self._found = found
 
     def context(self) -> ssl.SSLContext:
-        context = self._trusting_context()
+        context = trusting_context(None, self.authorities())
         if self._found.get("ssl.endpoint.identification.algorithm", "https").lower() in {"", "none"}:
             context.check_hostname = False
         if (key := self._first_set("ssl.keystore.location", "ssl.keystore.key", "ssl.key.location")) is not None:
             self._add_certificate(context, key)
         return context
 
-    def _trusting_context(self) -> ssl.SSLContext:
-        key = self._first_set("ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem")
+    def authorities(self, prefix: str = "") -> str | None:
+        """The certificates to trust, in PEM; None for those of the system."""
+        key = self._first_set(*(prefix + one for one in _AUTHORITIES))
         if key is None or self._found[key] == "probe":  # librdkafka's word for those of the system
-            return public_client_context()
-        content, context = self._content(key), client_context()
-        if _PEM not in content:
-            content = self._unpack(key, content, "ssl.truststore.password", key_password=None)
+            return None
+        if _PEM not in (content := self._content(key)):
+            content = self._unpack(key, content, f"{prefix}ssl.truststore.password", key_password=None)
+        certificates = certificates_in(content.decode(errors="replace"))
         try:
-            context.load_verify_locations(cadata=certificates_in(content.decode(errors="replace")))
+            client_context().load_verify_locations(cadata=certificates)
         except (ssl.SSLError, ValueError):
             raise self._refusal(key, "it has no certificate") from None
-        return context
+        return certificates
 
     def _add_certificate(self, context: ssl.SSLContext, key: str) -> None:
         content, password = self._content(key), secrets.token_hex(32).encode()

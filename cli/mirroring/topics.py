@@ -60,6 +60,8 @@ class TopicFollower:
     is_selected: Callable[[str], object]
     replication_factor: int | None
     mirrored: dict[str, MirroredTopic] = field(default_factory=dict)
+    has_followed: bool = False
+    """Whether a round has ended."""
     _rounds: "itertools.count[int]" = field(default_factory=lambda: itertools.count(1))
     _troubled: set[str] = field(default_factory=set)
     _named: set[tuple[str, str]] = field(default_factory=set)
@@ -105,7 +107,8 @@ class TopicFollower:
             self.troubles.clear(f"topic {name}", goes_on=name in self.mirrored)
         for name, failure in sorted(failures.items()):
             self.troubles.note(f"topic {name}", failure)
-        self._troubled = set(failures)
+        self._troubled, self.has_followed = set(failures), True
+        self._name("Mirroring", sorted(self.mirrored))
         return any(self.troubles.may_pass(f"topic {name}") for name in failures)
 
     def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row]) -> None:

@@ -8,13 +8,12 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NoReturn
-from urllib.parse import urlsplit
 
 import click
 
-from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient, RequestFailure, segment
 from cli.client.login import Login, ServerAccess
+from cli.client.other_registry import registry_client
 from cli.schemas.registry_copies import RegistryReader, check_import, import_copy
 from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
 from cli.terminal.failure import ExitCode, Failure
@@ -394,18 +393,9 @@ def _source_of(
     url: str, *, from_user: str | None, from_password_file: Path | None, from_ca_file: Path | None
 ) -> tuple[HttpClient, str]:
     """The client of the other registry, and the path before its routes."""
-    try:
-        parts = urlsplit(url if "://" in url else f"http://{url}")
-        port = parts.port or (443 if parts.scheme == "https" else 80)
-    except ValueError:
-        parts, port = urlsplit(""), 0
-    if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
-        raise click.UsageError("--from must be like https://registry:8081; a login goes into --from-user.")
     if (from_user is None) != (from_password_file is None):
         raise click.UsageError("--from-user and --from-password-file go together.")
     access = ServerAccess(
         login=None if from_user is None else Login(from_user, from_password_file), authority_file=from_ca_file
     )
-    client = HttpClient([Server(parts.scheme, parts.hostname, port, access)])
-    click.get_current_context().call_on_close(client.close)
-    return client, parts.path.rstrip("/")
+    return registry_client(url, access, option="--from", login_option="--from-user")

@@ -114,7 +114,7 @@ class RegistryReader:
         if found.rule_set and any(found.rule_set.values()):
             raise Failure(
                 f"version {number} of subject {subject!r} has rules, which Kraft does not apply: leave the subject "
-                "out with --subjects"
+                "out with `kraft schema import --subjects`"
             )
         metadata = None if found.metadata == SchemaMetadata() else found.metadata
         source = SchemaSource(

@@ -4,7 +4,7 @@ import contextlib
 import socket
 import subprocess
 
-from confluent_kafka import ElectionType, KafkaException, TopicPartition, admin
+from confluent_kafka import KafkaException, admin
 
 from broker.configuration.meta_properties import new_cluster_id
 from cli.local.ports import free_ports

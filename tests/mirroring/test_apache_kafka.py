@@ -337,7 +337,9 @@ def test_m1_an_unclean_election_stops_the_partition_of_a_running_mirror_and_of_a
             return cluster[1].ask("/v3/clusters/-/topics/fragile/partitions/0")["high_watermark"]
 
     first, second, _ = NODE_IDS
-    kafka.create("fragile", 1, assignment=[[first, second]], min_insync_replicas="1", unclean_leader_election_enable="true")
+    kafka.create(
+        "fragile", 1, assignment=[[first, second]], min_insync_replicas="1", unclean_leader_election_enable="true"
+    )
     with contextlib.closing(Mirror(kafka, cluster, tmp_path, "--topics", "fragile").start()) as mirror:
         write(3, b"both")
         kafka.kill(second)

@@ -159,6 +159,7 @@ async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
         (("--from", "127.0.0.1:1", "--topics", "("), "no regular expression"),
         (("--from", "127.0.0.1:1", "--from-config", "missing"), "missing"),
         (("--from", "127.0.0.1:1", "promote", "t"), "come after it"),
+        (("--from", "127.0.0.1:1", "--schemas", "http://user:password@127.0.0.1:1"), "a login goes into --from-config"),
         (("promote", "t"), "either --from"),
         (("promote", "--from", "127.0.0.1:1", "--force", "t"), "either --from"),
     ],

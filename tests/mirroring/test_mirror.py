@@ -206,6 +206,45 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     assert "apply after `kraft acl enforce on`" in ended.err
 
 
+async def register(site, subject, field):
+    schema = json.dumps({"type": "record", "name": "r", "fields": [{"name": field, "type": "int", "default": 0}]})
+    async with site.cluster.client.post(
+        site.cluster.url(f"/subjects/{subject}/versions"), json={"schema": schema}
+    ) as answer:
+        return (await answer.json())["id"]
+
+
+async def schemas_of(site):
+    async with site.cluster.client.get(site.cluster.url("/schemas")) as answer:
+        return [(one["subject"], one["version"], one["id"], one["schema"]) for one in await answer.json()]
+
+
+@pytest.mark.long
+async def test_schemas_are_followed_with_their_ids_and_a_conflict_keeps_a_topic_from_promotion(
+    mirror, promote, source, target, tmp_path
+):
+    async def are_followed():
+        async with asyncio.timeout(30):
+            while await schemas_of(source) != await schemas_of(target):  # noqa: ASYNC110 - another process
+                await asyncio.sleep(0.1)
+
+    await source.create("t")
+    await source.http("POST", "/users", json={"user_name": "bob", "password": "a: password"})
+    await register(source, "t-value", "a")
+    registry = "--schemas", source.cluster.url("/"), "--from-config", tmp_path / "from"
+    (tmp_path / "from").write_text("basic.auth.user.info=bob:wrong\n")
+    assert "see basic.auth.user.info in --from-config" in (await mirror(*registry, code=1)).err
+    (tmp_path / "from").write_text("basic.auth.user.info=bob:a: password\n")
+    async with running_mirror(source, target, tmp_path, *registry):
+        await are_followed()
+        for subject, field in (("t-value", "b"), ("other", "a")):  # a new id, and a new subject with an old one
+            await register(source, subject, field)
+            await are_followed()
+    assert await register(source, "t-value", "c") == await register(target, "own", "d")
+    assert "kraft: the schemas: " in (await promote("t", *registry, code=1)).err
+    await target.http("POST", "/topics/t/records", json=RECORD, status=409)
+
+
 async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     mirror, promote, kraft, source, target, monkeypatch
 ):

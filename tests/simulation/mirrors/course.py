@@ -14,7 +14,8 @@ from typing import Any, Final
 from unittest.mock import Mock, patch
 from uuid import UUID
 
-from broker.replication.replica import ACKS_ALL
+from broker.node import Node
+from broker.replication.replica import ACKS_ALL, Replica
 from cli.mirroring import fetcher, mirror_run
 from cli.mirroring.mirror_run import MirrorChoices, MirrorRun
 from cli.mirroring.source import Source
@@ -129,12 +130,15 @@ class MirrorCourse(BackupCourse):
         await run.supervise(watch())
 
     async def _produce(self, mirrored: Mirrored, routes: SimulatedRoutes) -> None:
-        while True:
+        async def write(node: Node, replica: Replica) -> None:
             batch = build_batch([(None, b"%d" % OWN_VALUE, (), MACHINE_EPOCH_MS)])
+            await replica.append(batch, acks=ACKS_ALL, timeout_ms=500)
+            if not mirrored.is_promoting:
+                self._cluster.failed(node.broker_id, ViolationError("M2", "a producer has written to a mirror"))
+
+        while True:
             with contextlib.suppress(Failure):
-                await routes._ask(lambda _, replica, batch=batch: replica.append(batch, acks=ACKS_ALL, timeout_ms=500))
-                if not mirrored.is_promoting:
-                    raise ViolationError("M2", "a producer has written to a mirror")
+                await routes._ask(write)
                 mirrored.own_count += 1
             await asyncio.sleep(0.2)  # sleeps: virtual time
 

@@ -1,0 +1,84 @@
+"""Copies a schema registry with its ids, so that mirrored records stay readable. It only adds.
+
+Reading a registry takes a request for each version. So a round first asks whether there is a new subject, or a schema
+with the next id, and reads all only then, or after a while for other changes.
+"""
+
+import asyncio
+import time
+from http import HTTPStatus
+from typing import Final
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.mirroring.target import Target
+from cli.mirroring.troubles import Troubles
+from cli.schemas.registry_copies import RegistryReader, check_import, import_copy
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.rendering import count
+from schemas.copies import RegistryCopy
+
+READ_EVERY_S: Final = 60.0
+REST_FACTOR: Final = 20
+"""A large registry is read less often: it rests for so many times as long as it took."""
+
+
+class RegistryCopier:
+    def __init__(self, registry: tuple[HttpClient, str], target: Target, troubles: Troubles, *, follows: bool) -> None:
+        """`registry`: its client, and the path before its routes. Unless it `follows`, each round reads all."""
+        self._client, self._base = registry
+        self._target = target
+        self._troubles = troubles
+        self._follows = follows
+        self._subjects = b""
+        self._next_id = 1
+        self._due_s = 0.0
+        self._refusal: Failure | None = None
+        """Why this cluster has refused what was read last."""
+
+    async def copy(self) -> None:
+        """Raises Failure."""
+        try:
+            copy = await asyncio.to_thread(self._read_if_changed)
+        except Failure as failure:
+            raise Failure(f"--schemas: {self._explain(failure)}", failure.exit_code) from None
+        if copy is not None:
+            self._refusal = None
+            try:
+                await self._import(copy)
+            except Failure as failure:
+                self._refusal = failure
+                self._due_s = 0.0 if failure.exit_code is ExitCode.UNAVAILABLE else self._due_s
+        if self._refusal is not None:
+            raise self._refusal.with_traceback(None)
+
+    def _explain(self, failure: Failure) -> str:
+        """The client's own advice is for this cluster."""
+        if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.UNAUTHORIZED:
+            return f"{self._client.server} refuses the login: see basic.auth.user.info in --from-config"
+        return failure.message.partition(". Do the nodes run")[0].partition(". Is the cluster up")[0]
+
+    def _read_if_changed(self) -> RegistryCopy | None:
+        began_s = time.monotonic()
+        subjects = self._client.request("GET", f"{self._base}/subjects", repeatable=True).body
+        if self._follows and began_s < self._due_s and subjects == self._subjects and not self._has_next_id():
+            return None
+        copy = RegistryReader(self._client, self._base).read(None)
+        self._next_id = max(self._next_id, 1 + max((schema.schema_id for schema in copy.schemas), default=0))
+        self._subjects, now_s = subjects, time.monotonic()
+        self._due_s = now_s + max(READ_EVERY_S, REST_FACTOR * (now_s - began_s))
+        return copy
+
+    def _has_next_id(self) -> bool:
+        try:
+            self._client.request("GET", f"{self._base}/schemas/ids/{self._next_id}", repeatable=True)
+        except RequestFailure as failure:
+            if failure.status in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
+                return False
+            raise
+        self._next_id += 1  # also if no subject that the user may see has it
+        return True
+
+    async def _import(self, copy: RegistryCopy) -> None:
+        await self._target.call(lambda client: check_import(client, copy))
+        await self._target.call(lambda client: import_copy(client, copy))
+        self._troubles.notice_once(f"This cluster has the registry's {count(len(copy.schemas), 'schema')}.")
