@@ -206,6 +206,23 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     assert "apply after `kraft acl enforce on`" in ended.err
 
 
+async def test_the_rights_that_the_manual_names_are_enough_here(mirror, promote, source, target, tmp_path):
+    names = "CREATE", "READ", "WRITE", "ALTER", "ALTER_CONFIGS", "DELETE"
+    acls = [allow("bob", Operation[name], ResourceType.TOPIC, "t") for name in names]
+    await set_acls(target.node, allow("bob", Operation.READ, ResourceType.GROUP, "g"), *acls)
+    await target.http("POST", "/users", json={"user_name": "bob", "password": "a password"})
+    await target.http("PUT", "/access-control", json={"control": "on", "force": True})
+    (tmp_path / "password").write_text("a password")
+    await source.create("t")
+    await write_history(source)
+    await source.commit("g", 13)
+    await mirror(*(login := ("--user", "bob", "--password-file", "password")))
+    await source.http("PATCH", "/topics/t", json={"partitions_count": 2})
+    await promote("t", *login)
+    assert (1, 13) == (target.replica().earliest_offset, end_of(target))
+    assert [13] == [one.offset for _, one in target.node.groups.group("g").offsets]
+
+
 async def register(site, subject, field):
     schema = json.dumps({"type": "record", "name": "r", "fields": [{"name": field, "type": "int", "default": 0}]})
     async with site.cluster.client.post(
