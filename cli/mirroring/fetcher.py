@@ -1,8 +1,8 @@
 """Fetches committed records from one broker of the source, for all mirrored partitions that it leads.
 
 Fetches name the leader epoch and the epoch of the last batch, so the source shows a truncation (KIP-320). They have no
-session: one for 1,000 idle partitions costs a few milliseconds. An answer counts only for the `PartitionMirror`, the
-offset and the leader that it was asked for (M1).
+session, so idle ones wait long. An answer counts only for the `PartitionMirror`, the offset and the leader that it was
+asked for (M1).
 """
 
 import asyncio
@@ -26,7 +26,8 @@ from wire.messages.list_offsets import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
 FETCH_BYTES: Final = 4 << 20
 QUEUED_BYTES_MAX: Final = 24 << 20
 """For all leaders here together. Each has its part, so one that does not answer holds up no other."""
-WAIT_MS: Final = 700
+WAIT_MS: Final = 2_000
+"""The longest wait for records, and so for a partition that becomes ready meanwhile."""
 SHORT_WAIT_MS: Final = 50
 """While a partition is left out of the fetch that may be ready soon."""
 ROUND_S: Final = 0.2

@@ -137,6 +137,7 @@ class MirrorRun:
         while True:
             self._totals.topics_are_stale.clear()
             await self._attempt(TOPICS, partial(self.topics.follow, self.topics.selected()))
+            self.topics.name_new_mirrors()
             await asyncio.sleep(GROUPS_S)
             await wait_for_event(self._totals.topics_are_stale, TOPICS_S - GROUPS_S)
 
@@ -264,7 +265,10 @@ class MirrorRun:
             await asyncio.sleep(LEADERS_S)
             await wait_for_event(are_stale, TOPICS_S - LEADERS_S)
             are_stale.clear()
+            known = self.source.topics
             await self._attempt(METADATA, self.source.refresh)
+            if self.source.topics != known:
+                self._totals.topics_are_stale.set()
             for fetcher in self._fetchers.values():
                 fetcher.feeds = []
             for feed in self.feeds.values():

@@ -99,7 +99,9 @@ class PartitionMirror:
             raise self._diverged(f"has other records than were copied, from offset {offset} or earlier on")
         self._source_start, self._source_end = data.log_start_offset, data.high_watermark
         self.needs_bounds = data.high_watermark < self.position
-        buffer = data.records or memoryview(b"")
+        if not (buffer := data.records):
+            self.stable_offset = data.last_stable_offset if self._unconfirmed is None else None
+            return
         assert isinstance(buffer, memoryview), "a decoded answer has one"
         batches = self._intact_batches(buffer, data.last_stable_offset)
         size_bytes = batches[-1].position + batches[-1].size_bytes if batches else 0

@@ -108,7 +108,6 @@ class TopicFollower:
         for name, failure in sorted(failures.items()):
             self.troubles.note(f"topic {name}", failure)
         self._troubled, self.has_followed = set(failures), True
-        self._name("Mirroring", sorted(self.mirrored))
         return any(self.troubles.may_pass(f"topic {name}") for name in failures)
 
     def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row]) -> None:
@@ -174,6 +173,9 @@ class TopicFollower:
                     refusal(one.error_code, needs=needs) if one.error_code else followed_settings(one.configs)
                 )
         return found
+
+    def name_new_mirrors(self) -> None:
+        self._name("Mirroring", sorted(self.mirrored))
 
     def _name_left_out(self, settings: Mapping[str, FollowedSettings | Failure]) -> None:
         by_key: dict[str, list[str]] = {}

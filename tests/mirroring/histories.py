@@ -97,11 +97,11 @@ class SourceLog:
         self.epoch_starts[self.epoch] = self.end
 
     def compact(self):
-        """Take a batch out, leave it empty, or leave its first record."""
+        """Take a batch out, leave it empty, or leave the first of several records."""
         closed = [one for one in self.log[:-1] if one.batch.next_offset <= self.stable and not one.batch.is_control]
         if not closed or not (one := self.rng.choice(closed)).batch.record_count:
             return
-        old, way = one.batch, self.rng.choice(["out", "empty", "first"])
+        old, way = one.batch, self.rng.choice(["out", "empty", "first"][: 2 + (one.batch.record_count > 1)])
         self.compacted |= set(list(values_in(old))[way == "first" :])
         if way == "out":
             self.log.remove(one)

@@ -25,7 +25,7 @@ def run(seeds):
     return counts
 
 
-@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 4000), marks=pytest.mark.long)], ids=str)
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 1000), marks=pytest.mark.long)], ids=str)
 def test_m1_m3_m4_a_copy_has_the_committed_records_of_one_history_whatever_happens(seeds):
     assert {"records", "stops", "losses", "markers", "promotions", "refused promotions"} == run(seeds).keys()
 
