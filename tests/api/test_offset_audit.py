@@ -67,7 +67,7 @@ async def test_a_consumer_without_membership_neither_floods_the_log_nor_hides_an
         for offset in (*range(100), 50):
             await commit(consumer, offset)
         await commit(administrator, 500)
-        api.cluster.running_nodes[0].groups._audit.end_period()
+        api.cluster.running_nodes[0].groups.audit.end_period()
         await commit(consumer, 501)
     assert [*range(LINES_MAX), 50, 500, 99, 501] == [offsets["t-0"] for _, offsets, _ in changes(events)]
     assert [100 - LINES_MAX] == [one["repeated"] for one in events if "repeated" in one]

@@ -3,6 +3,7 @@
 import time
 
 import confluent_kafka
+import pytest
 
 from broker.coordination.host import key_hash
 from tests.faults.conftest import Form
@@ -56,6 +57,8 @@ def bootstrap(cluster: Cluster) -> str:
     return cluster.kafka_servers
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     cluster = form(3, "broker.session.timeout.ms=2000", f"offsets.topic.num.partitions={OFFSETS_PARTITIONS}")
     with cluster[1].client() as client:

@@ -51,6 +51,8 @@ def judge(cluster: Cluster, workload: Workload) -> None:
             assert [] == check_topics(created, client.topics()), f"asked of node {node.node_id}"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Random):
     cluster = form(1)
     workload = begin(cluster, chance)

@@ -91,8 +91,9 @@ def paused(form: Form) -> Iterator[Paused]:
     history: list[Operation] = []
     with cluster[1].client() as client:
         client.create_topic("orders", 3)
-        history += [client.send_batch("orders", 0, (f"before-{number}",))[0] for number in range(3)]
     leader = cluster.leader_of("orders", 0)
+    with others_of(cluster, leader)[0].client() as client:  # so that this node has its link to the leader
+        history += [client.send_batch("orders", 0, (f"before-{number}",))[0] for number in range(3)]
     free = next(partition for partition in range(3) if cluster.leader_of("orders", partition) is not leader)
     leader.signal(signal.SIGSTOP)
     yield Paused(cluster, leader, others_of(cluster, leader)[0], free, history)
@@ -108,7 +109,8 @@ def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused:
             send, answer = client.send_batch("orders", 0, (f"during-{number}",), timeout_ms=TIMEOUT_MS)
             assert time.monotonic() - began_s < TIMEOUT_MS / 1000 + SLACK_S
             assert answer is not None
-            assert (503, "unknown") == (answer.status, answer.json()["outcome"])
+            outcomes = ("unknown", "not_written") if number else ("unknown",)  # a new link may never be greeted
+            assert (503, True) == (answer.status, answer.json()["outcome"] in outcomes)
             history.append(send)
     paused.leader.signal(signal.SIGCONT)
     paused.cluster.wait_ready()

@@ -43,6 +43,8 @@ def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, 
         workload.stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_all_killed_at_once_recover_without_an_operator(form: Form, chance: random.Random):
     """S10: with default flush settings a replica stays eligible after an unclean stop."""
     cluster, workload = begin(form, chance)

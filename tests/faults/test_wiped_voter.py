@@ -35,6 +35,8 @@ def wait_for_topics(cluster: Cluster, wanted: dict[str, str]) -> None:
         wait_until(lambda node=node: topics(node) == wanted, f"node {node.node_id} knows every topic")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form):
     cluster = form(3)
     wanted = {name: create(cluster[1], name) for name in ("before-1", "before-2")}
@@ -62,6 +64,8 @@ def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form
     wait_for_topics(cluster, wanted)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_empty_log_wins_no_election_over_what_only_a_stopped_voter_knows(form: Form):
     """Of the majority that committed topics one voter is wiped, the other stopped: the rest must not elect a leader."""
     cluster = form(3)

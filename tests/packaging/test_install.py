@@ -89,6 +89,8 @@ def test_the_wheel_brings_one_top_level_name_and_all_files_also_from_the_source_
     assert contents(wheel) == contents(build_wheel(archive, tmp_path / "from_archive"))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--no-compile", built[1])

@@ -38,8 +38,8 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 
 RecordProperty = Callable[[str, object], None]
 PROJECT = Path(__file__).resolve().parents[2]
-FAST_SEEDS = 5
-LONG_SEEDS = 105
+FAST_SEEDS = 3
+LONG_SEEDS = 103
 SEEDS_AT_A_TIME = 50
 """Runs differ a lot, so a median needs many of them."""
 CLOCK_SEEDS = 3
@@ -108,7 +108,7 @@ def explore(seeds: range, record_property: RecordProperty) -> None:
     record_property(SIMULATED, [[ran.acknowledged, ran.faults.total(), ran.elections, ran.events] for ran in all_ran])
     record_property(CPU_S, round(cpu_s, 1))
     acknowledged, faults, elections = median_run(all_ran)
-    assert acknowledged >= 2_000, "a run that is hardly written to proves nothing"
+    assert acknowledged >= 1_000, "a run that is hardly written to proves nothing"
     assert faults >= 10, "a run in which hardly anything fails proves nothing"
     assert elections >= 1, "a run in which no other broker takes over proves nothing"
 

@@ -294,6 +294,8 @@ def test_every_api_that_writes_names_what():
         ApiKey.OFFSET_FOR_LEADER_EPOCH,
         ApiKey.DESCRIBE_QUORUM,
         ApiKey.UPDATE_FEATURES,
+        ApiKey.SHARE_FETCH,  # the epoch of their session orders these two
+        ApiKey.SHARE_ACKNOWLEDGE,
     }
     assert {key.value for key in without} == {key for key, served in SERVED.items() if served.access is None}
     assert all(served.versions == API[key].versions for key, served in SERVED.items())

@@ -172,5 +172,6 @@ def test_every_administrative_request_has_its_fields():
         requests.AllocateProducerIdsRequest,
         requests.RegistrationRequest,
         requests.Heartbeat,
+        requests.ChangeRemoteRequest,
     }
     assert set(get_args(requests.AdminRequest)) == set(_CHANGES) | of_brokers

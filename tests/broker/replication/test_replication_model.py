@@ -80,6 +80,8 @@ def find(mutant: Mutant) -> None:
     pytest.fail(f"{mutant.name} survived {len(mutant.seeds)} seeds: the checkers do not see this bug")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("mutant", [mutant for mutant in MUTANTS if mutant.is_quick], ids=lambda one: one.name)
 def test_a_bug_is_found(mutant: Mutant) -> None:
     find(mutant)
