@@ -165,7 +165,7 @@ def test_an_interrupted_commit_is_repeated_at_the_end(cluster, monkeypatch):
 
 def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(cluster):
     make(cluster, "long")
-    cluster.run("produce", "long", stdin=b"".join(b"%d\n" % number for number in range(50_000)))
+    cluster.run("produce", "long", stdin=b"0\n" + (b"x" * 99 + b"\n") * 10_000)  # no pipe holds its first fetch
     consumer, lines = member(cluster, "long", "cut-short", 1)
     with consumer:
         consumer.stdout.close()
