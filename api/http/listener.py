@@ -22,6 +22,7 @@ from api.http.routing.context import CONTEXT
 from api.http.routing.dispatch import DISPATCHER
 from broker.batch_checks import BatchSample
 from broker.event_log import logger
+from kraft.closing_ports import close_port
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -287,8 +288,9 @@ class HttpListener:
         """
         if self._server is None or self._connections is None:
             return
-        self._server.close()
+        close_port(self._server)
         self._app[CONTEXT].drain()
+        await asyncio.sleep(0)  # the port closes, and a socket that was just accepted gets its transport
         await asyncio.sleep(min(timeout_s, self._settings.drain_kept_s))  # sleeps: nothing announces such a request
         self._connections.pre_shutdown()
         forwarded = self._app[CONTEXT].node.calls.records.incoming

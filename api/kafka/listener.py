@@ -17,6 +17,7 @@ from api.kafka.order.served_api import ServedApi
 from api.kafka.registry import SERVED, VERSIONS
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
+from kraft.closing_ports import close_port
 from wire.connection import ReceiveBuffers
 
 CHECK_S: Final = 1.0
@@ -123,9 +124,10 @@ class KafkaListener:
         """Accept no more connections, answer long polls, and give requests in progress `timeout_s` to finish."""
         if self._server is None:
             return
-        self._server.close()
+        close_port(self._server)
         self._context.drain()
-        await asyncio.sleep(0)  # also drains connections that are accepted in this turn of the loop
+        await asyncio.sleep(0)  # the port closes, and a socket that was just accepted gets its transport
+        await asyncio.sleep(0)  # its connection opens, to be drained with the others
         for connection in list(self._connections):
             connection.drain()
         if self._connections and timeout_s > 0:

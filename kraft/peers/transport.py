@@ -22,6 +22,7 @@ import structlog
 from msgspec import structs
 from pysyncobj.transport import Transport
 
+from kraft.closing_ports import close_port
 from kraft.peers.addresses import Addresses
 from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
 from kraft.peers.frames import (
@@ -120,6 +121,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self.destroy()
         dialers, connections = list(self._dialers.values()), list(self._open)
         self._dialers.clear()
+        await asyncio.sleep(0)  # the port closes
         await asyncio.gather(*dialers, return_exceptions=True)
         await asyncio.gather(*(connection.finished for connection in connections))
         if self._server is not None:
@@ -131,7 +133,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._outbox.clear()
         self._outbox_bytes.clear()
         if self._server is not None:
-            self._server.close()
+            close_port(self._server)
         for dialer in self._dialers.values():
             dialer.cancel()
         for connection in list(self._open):

@@ -187,8 +187,13 @@ class Server:
     def getsockname(self) -> tuple[str, int]:
         return "127.0.0.1", self._port
 
+    def fileno(self) -> int:
+        return -1
+
     def close(self) -> None:
-        self._network.close(self._port)
+        if self.sockets:
+            self.sockets = []
+            self._network.close(self._port)
 
 
 class Connection:

@@ -168,6 +168,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
     ) -> Any:
         return self.network.listen(protocol_factory, host, port, ssl)
 
+    def remove_reader(self, fd: Any) -> bool:
+        """Nothing to do before a server closes: here an accepted connection has its transport at once."""
+        return False
+
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
         future = self.create_future()
 
