@@ -114,7 +114,7 @@ class Queue:
         core = SharePartition(state, self._limits(), self._clock.monotonic_ms())
         if start_offset is not None:
             core.next_offset = start_offset
-        # After an unclean election the log may have other records where the last leader had its own.
+        # After an unclean election or a recovery the log may have other records where the last leader had its own.
         end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
         core.truncate(replica.log.log_end_offset if end_offset < 0 else end_offset)
         if not state.sequence:  # where the group begins, no record has expired
@@ -122,7 +122,7 @@ class Queue:
         self.core, self._jobs = core, Jobs(core, replica, self._log)
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
-        if not state.sequence or core.next_offset != state.next_offset:
+        if state.log_epoch < 0 or core.next_offset != state.next_offset:
             self.changed()
         self._on_progress()
         self._copy_dead_letters()

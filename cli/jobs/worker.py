@@ -26,6 +26,9 @@ REJECT_CODE: Final = 65
 WAIT_MS: Final = 10_000
 DRAIN_WAIT_MS: Final = 250
 PAUSE_S: Final = 0.2
+ASK_AGAIN_S: Final = 0.5
+"""A busy worker takes nothing for so long if a last delivery waits, which another worker may take meanwhile. The time
+doubles until the worker is free, so that jobs of other partitions can't keep it busy for ever."""
 QUIET_S: Final = 5.0
 """A shorter absence of the cluster is not reported."""
 LAST_VERDICTS_S: Final = 30.0
@@ -87,14 +90,14 @@ class Worker:
         self._client.stop_waiting()
 
     def _finish(self) -> None:
-        self._count_ended(waits=False)
+        self._count_ended()
         if self._running_count and self._signals:
             jobs = count(self._running_count, "running job")
             self._invocation.notice(f"kraft: waiting for {jobs}; another signal ends them")
         while self._running_count:
             if len(self._signals) > 1:
                 self._commands.abort()
-            self._count_ended(waits=True)
+            self._count_ended(wait_s=None)
         self._commands.close()
         while not self._spare_clients.empty():
             self._spare_clients.get().close()
@@ -102,26 +105,33 @@ class Worker:
     # ---- the main thread
 
     def _acquire_all(self, *, drains: bool) -> None:
-        must_be_alone = False
+        must_be_alone, pause_s, due_s = False, ASK_AGAIN_S, 0.0
         while self._stopped_s is None:
-            self._count_ended(waits=False)
+            self._count_ended()
             if self._running_count >= (1 if must_be_alone else self._slots):
-                self._count_ended(waits=True)
+                self._count_ended(wait_s=None)
+                continue
+            if not self._running_count:
+                pause_s, due_s = ASK_AGAIN_S, 0.0
+            elif (left_s := due_s - time.monotonic()) > 0:
+                self._count_ended(wait_s=left_s)
                 continue
             answer = self._acquire(DRAIN_WAIT_MS if drains else WAIT_MS)
             records = [] if answer is None else answer["records"]
             for record in records:
                 self._running_count += 1
                 threading.Thread(target=self._work, args=(record, answer and answer["lock_ms"] / 1000)).start()
-            must_be_alone = answer is not None and answer["last_delivery_waits"]
-            must_be_alone |= any(record["is_last_delivery"] for record in records)
-            self._count_ended(waits=False)
+            if answer is not None and answer["last_delivery_waits"]:
+                pause_s, due_s = 2 * pause_s, time.monotonic() + pause_s
+            must_be_alone = any(record["is_last_delivery"] for record in records)
+            self._count_ended()
             if drains and answer is not None and not records and not self._running_count and self._is_drained():
                 return
 
-    def _count_ended(self, *, waits: bool) -> None:
+    def _count_ended(self, *, wait_s: float | None = 0.0) -> None:
+        """`wait_s`: how long to wait for the first event; None for as long as it takes."""
         with contextlib.suppress(Empty):
-            self._running_count -= self._events.get(block=waits)
+            self._running_count -= self._events.get(timeout=wait_s)
             while True:
                 self._running_count -= self._events.get_nowait()
 

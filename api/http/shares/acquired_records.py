@@ -67,7 +67,7 @@ def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) 
         )
         for timestamp_type, records in _parse(topic, jobs)
         for offset, timestamp, key, value, headers in records
-        if (count := counts.get(offset))
+        if (count := counts.pop(offset, 0))
     ]
 
 
@@ -78,10 +78,20 @@ def _or_auto(form: Form, content: bytes, offset: int) -> FetchedData:
 
 
 def _parse(topic: str, jobs: AcquiredJobs) -> Iterator[tuple[TimestampType, list[Record]]]:
+    """After a record with too many headers, earlier ones may come again."""
     for batch in iterate_batches(jobs.batches):
-        try:
-            for records in batch.record_runs(batch.base_offset):
-                yield (LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME), records
-        except (RefusedError, TooManyHeadersError) as error:
-            log, reason = f"{topic}-{jobs.partition.partition}", getattr(error, "message", "too many headers")
-            logger(api="http").error("jobs unreadable", log=log, offset=batch.base_offset, reason=reason)
+        offset = batch.base_offset
+        while offset < batch.next_offset:
+            first, offset = offset, batch.next_offset
+            try:
+                for records in batch.record_runs(first):
+                    yield (LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME), records
+            except TooManyHeadersError as error:
+                offset = batch.base_offset + error.offset_delta + 1
+                _log_unreadable(topic, jobs, offset - 1, "too many headers")
+            except RefusedError as error:
+                _log_unreadable(topic, jobs, first, error.message)
+
+
+def _log_unreadable(topic: str, jobs: AcquiredJobs, offset: int, reason: str) -> None:
+    logger(api="http").error("jobs unreadable", log=f"{topic}-{jobs.partition.partition}", offset=offset, reason=reason)

@@ -89,11 +89,14 @@ def _state(restored: RestoredPartition) -> ShareState:
     return ShareState(
         sequence=1,  # it has run, so records that are gone count as expired
         next_offset=restored.next_offset,
-        ranges=[
-            StoredRange(one.first_offset, one.count, one.delivery_count, RecordState[one.state.upper()], one.wait_ms)
-            for one in ranges
-        ],
+        ranges=list(map(_stored, ranges)),
         dead_count=restored.dead_count,
         dropped_count=restored.dropped_count,
         expired_count=restored.expired_count,
     )
+
+
+def _stored(one: UnfinishedRange) -> StoredRange:
+    state = RecordState[one.state.upper()]
+    count_max = SHARE_DELIVERIES_MAX - (state < RecordState.REJECTED)  # its next delivery must be countable
+    return StoredRange(one.first_offset, one.count, min(one.delivery_count, count_max), state, one.wait_ms)

@@ -22,6 +22,7 @@ from broker.groups.share.group import HTTP_IDLE_MS, Assigned, ShareGroup, ShareM
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import Opened, SavedShare, SharedPartition, ShareState
 from metadata.group_configs import SHARE_HEARTBEAT_INTERVAL
+from wire.decoding import TEXT_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.share_group_heartbeat import (
     Assignment,
@@ -110,7 +111,7 @@ class ShareCoordinator:
     @_answered
     def heartbeat(self, heartbeat: Heartbeat, now: Now) -> ShareGroupHeartbeatResponse:
         request = heartbeat.request
-        _check_heartbeat(request)
+        _check_heartbeat(request, self.context.settings.member_metadata_bytes_max)
         member_id, epoch = request.member_id, request.member_epoch
         if epoch == JOIN_EPOCH:
             return self._update(*self._join(heartbeat, now), request, now)
@@ -209,13 +210,8 @@ class ShareCoordinator:
         if state.quorum_id == quorum_id and leader_epoch < state.leader_epoch:
             reason = f"leader epoch {leader_epoch} has ended, a leader of epoch {state.leader_epoch} serves the group"
             raise RefusedError(ErrorCode.FENCED_LEADER_EPOCH, reason)
-        state = structs.replace(
-            state,
-            epoch=max(position, state.epoch + 1),
-            quorum_id=quorum_id,
-            leader_epoch=leader_epoch,
-            log_epoch=state.log_epoch if state.quorum_id == quorum_id else -1,
-        )
+        epoch = max(position, state.epoch + 1)
+        state = structs.replace(state, epoch=epoch, quorum_id=quorum_id, leader_epoch=leader_epoch)
         group.put_state(partition, state)
         return Opened(state, group.presets)
 
@@ -302,10 +298,14 @@ class ShareCoordinator:
                 group.remove_topic(topic_id)
 
 
-def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
-    reason = None
+def _check_heartbeat(request: ShareGroupHeartbeatRequest, names_bytes_max: int) -> None:
+    reason, texts = None, (request.group_id, request.member_id, request.rack_id or "")
     if not request.group_id.strip() or not request.member_id.strip():
         reason = "GroupId and MemberId can't be empty"
+    elif any(len(text.encode()) > TEXT_BYTES_MAX for text in texts):
+        reason = f"GroupId, MemberId and RackId may have {TEXT_BYTES_MAX} bytes"
+    elif sum(len(name.encode()) for name in request.subscribed_topic_names or ()) > names_bytes_max:
+        reason = f"SubscribedTopicNames may have {names_bytes_max} bytes"
     elif request.member_epoch < LEAVE_EPOCH:
         reason = f"MemberEpoch {request.member_epoch} is invalid"
     elif request.member_epoch == JOIN_EPOCH and not request.subscribed_topic_names:

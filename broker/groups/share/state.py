@@ -66,11 +66,13 @@ class ShareState(Message, frozen=True):
     reset_epoch: Int64 = 0
     """The epoch of the last reset: receipts of earlier epochs are void."""
     quorum_id: UUID = NO_UUID
-    """The history of the metadata to which the two leader epochs belong."""
+    """The history of the metadata to which `leader_epoch` belongs."""
     leader_epoch: Int32 = -1
     """That of the last leader that opened the state."""
     log_epoch: Int32 = -1
-    """That of the last leader that wrote it, whose log had all offsets below `next_offset`; -1 if none has."""
+    """That of the last leader that wrote it, whose log had all offsets below `next_offset`; -1 if none has.
+
+    It holds after a recovery too: the logs keep their epochs, and later ones are higher."""
     next_offset: Int64 = NOT_STARTED
     """The first offset that was never given out."""
     ranges: list[StoredRange] = empty()

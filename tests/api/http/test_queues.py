@@ -3,10 +3,12 @@
 import asyncio
 import base64
 import json
+import uuid
 
 import aiohttp
 import pytest
 import pytest_asyncio
+from msgspec import structs
 
 from broker.replication.replica import ACKS_ALL
 from broker.shares import queue as queue_module
@@ -21,6 +23,7 @@ from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.broker.nodes import FAST
 from tests.waiting import until
 from wire.record_batch import Compression, build_batch
+from wire.records import RUN_HEADERS_MAX
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 NO_DELAYS = {"share_retry_delays_ms": ""}
@@ -257,6 +260,43 @@ async def test_a_former_leader_gives_out_nothing_and_changes_nothing(nodes):
     assert [40909] == await queue.acknowledge("accept", held)
     assert former.is_closed
     assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
+
+
+async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nodes):
+    """Q2: the state is from before a recovery that has lost offsets 2 and 3, and a later leader has written them."""
+    queue = await HttpQueue(nodes).create(*"ab", replicas=2)
+    await queue.acknowledge("accept", await queue.acquire())
+    former = leader_queue(queue)
+    successor = next(one for one in queue.topic.partitions[0].replicas if one != former._context.host.broker_id)
+    named = [{"topic_name": queue.name, "partition_id": 0}]
+    election = {"election": "DESIGNATED", "partitions": named, "leader_id": successor}
+    await nodes("POST", f"{C}/partitions:elect-leaders", json=election)
+    await until(lambda: not former.leads)
+    await queue.produce(*"cd")
+    await queue.described(lag=2)
+    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.directory.group(queue.name)
+    states = group.states[queue.topic.topic_id]
+    earlier = {"quorum_id": uuid.uuid4(), "log_epoch": former.leader_epoch, "epoch": states[0].epoch + 1}
+    states[0] = structs.replace(states[0], next_offset=4, **earlier)
+    assert [("c", 1), ("d", 1)] == deliveries(await queue.acquire(timeout=5_000))
+
+
+async def test_a_restored_state_gets_the_epoch_of_its_log_and_counts_one_more_delivery(nodes):
+    queue = await HttpQueue(nodes).create("a")
+    unfinished = [{"first_offset": 0, "count": 1, "delivery_count": 32_767}]
+    body = {"partitions": [{"topic_name": queue.name, "partition_id": 0, "next_offset": 1, "unfinished": unfinished}]}
+    assert 204 == (await nodes("POST", f"{queue.path}/offsets:restore", json=body)).status
+    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.directory.group(queue.name)
+    await until(lambda: group.states[queue.topic.topic_id][0].log_epoch >= 0)
+    assert [("a", 32_767)] == deliveries(records := await queue.acquire())
+    assert [200] == await queue.acknowledge("renew", records)
+
+
+async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nodes):
+    queue, many = await HttpQueue(nodes).create(), [("", None)] * (RUN_HEADERS_MAX + 1)
+    values = {b"a": [], b"b": many, b"c": [], b"d": many, b"e": []}
+    await append(queue, build_batch([(None, value, headers, 1) for value, headers in values.items()]))
+    assert [("a", 1), ("c", 1), ("e", 1)] == deliveries(await queue.acquire())
 
 
 async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_path):

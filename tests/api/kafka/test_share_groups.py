@@ -215,6 +215,17 @@ async def test_members_are_fenced_and_expire_but_the_group_never_does(node):
     assert [(1, 0)] == await offsets(member)
 
 
+async def test_a_heartbeat_that_could_not_be_stored_is_refused(node):
+    queue = await HttpQueue(node).create()
+    member = await join(queue)
+    request, octets = ShareGroupHeartbeatRequest(queue.name, "?" * 20_000, 0, None, [queue.name]), b"\xff" * 20_000
+    answer = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request, instead=(b"?" * 20_000, octets))
+    assert ErrorCode.INVALID_REQUEST == answer.error_code, "each of these bytes is read as three"
+    names = [f"{number:0>30000}" for number in range(100)]
+    assert ErrorCode.INVALID_REQUEST == (await member.heartbeat(topics=names)).error_code
+    assert 0 == (await member.heartbeat()).error_code
+
+
 async def test_a_large_group_divides_its_partitions_so_that_each_has_a_member(node, monkeypatch):
     monkeypatch.setattr(share_group, "PAIRS_MAX", 6)
     queue = await HttpQueue(node).create(partitions=5)

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from broker.shares import leader as share_leader
+from broker.shares.calls import Acquisition
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
 from tests.faults.harness import Cluster
@@ -98,6 +100,21 @@ async def test_a_signal_lets_the_running_job_finish_and_takes_no_other(nodes, tm
         await ended(process)
     assert ["first"] == lines(tmp_path / "done")
     assert [("second", 1)] == deliveries(await queue.acquire())
+
+
+async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(nodes, tmp_path, monkeypatch):
+    queue = await HttpQueue(nodes).create("last", "long", share_delivery_count_limit=2)
+    held, refusals = await queue.acquire(1), []
+    monkeypatch.setattr(
+        share_leader, "Acquisition", lambda jobs, waits: refusals.append(waits) or Acquisition(jobs, waits)
+    )
+    async with worker(queue, tmp_path, HOLD, "-j", "2"):
+        await until(lambda: lines(tmp_path / "pids"))
+        await queue.acknowledge("release", held, delay_ms=0)
+        await until(lambda: any(refusals))
+        assert [("last", 2)] == deliveries(await queue.acquire())
+        await queue.produce("next")
+        await until(lambda: len(lines(tmp_path / "pids")) == 2)
 
 
 async def test_a_killed_worker_takes_its_command_along_and_the_job_comes_again(nodes, tmp_path):
