@@ -53,6 +53,8 @@ class Replication(Elections):
         self.owes_sync = False
         """Whether a queued acknowledgement needs a sync first."""
         self.replicate_soon = False
+        self._answered: set[Voter] = set()
+        """The followers whose answers may call for more; the others need nothing unless the log has changed."""
         self._replicated_through = (0, 0)
         self._incoming: IncomingSnapshot | None = None
         self._outgoing: OutgoingSnapshot | None = None
@@ -231,7 +233,7 @@ class Replication(Elections):
         elif message["next_node_idx"] - 1 <= self.journal.last_index:
             progress.on_acknowledgement(message["next_node_idx"] - 1)
         self.count_match(voter)
-        self.replicate_soon = True
+        self._answered.add(voter)
 
     def on_snapshot_chunk_ack(self, voter: Voter, message: RaftMessage) -> None:
         progress = self._progress_of_sender(voter, message)
@@ -291,11 +293,13 @@ class Replication(Elections):
     def replicate(self) -> None:
         """Send new entries and a new commit index, or what a follower's answer calls for."""
         through = (self.journal.last_index, self.committed)
-        if self.state != LEADER or (through == self._replicated_through and not self.replicate_soon):
+        is_for_all = through != self._replicated_through or self.replicate_soon
+        if self.state != LEADER or not (is_for_all or self._answered):
             return
-        self._replicated_through = through
-        self.replicate_soon = False
-        for node in self._followers():
+        followers = self._followers() if is_for_all else self._followers() & self._answered
+        self._replicated_through, self.replicate_soon = through, False
+        self._answered.clear()
+        for node in followers:
             self._replicate(node, self._progress_of(node), is_heartbeat=False)
 
     def _last_index_for(self, node: Voter) -> int:

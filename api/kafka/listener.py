@@ -76,7 +76,6 @@ class KafkaListener:
             backlog=self._context.settings.backlog,
         )
         self._context.on_serving(self._serve)
-        self._check_later()
 
     def _connect(self) -> KafkaConnection | LoginConnection:
         if not self.listener_context.security.mechanisms:
@@ -101,6 +100,7 @@ class KafkaListener:
         """Track a connection only after its TLS handshake: asyncio reports no end if the handshake fails."""
         self._connections[connection] = None
         self._all_closed.clear()
+        self._check_later()
 
     def _on_connection_lost(self, connection: KafkaConnection | LoginConnection) -> None:
         self._connections.pop(connection, None)
@@ -112,10 +112,11 @@ class KafkaListener:
             connection.resume()
 
     def _check_later(self) -> None:
-        self._check = asyncio.get_running_loop().call_later(CHECK_S, self._check_deadlines)
+        if self._check is None and self._connections:
+            self._check = asyncio.get_running_loop().call_later(CHECK_S, self._check_deadlines)
 
     def _check_deadlines(self) -> None:
-        now_s = asyncio.get_running_loop().time()
+        self._check, now_s = None, asyncio.get_running_loop().time()
         for connection in list(self._connections):
             connection.check_deadlines(now_s)
         self._check_later()

@@ -70,12 +70,12 @@ class Condition:
 
     def report(self) -> BrokerReport:
         """The report for the next heartbeat."""
-        relieved_ms = self._relieved_ms
+        relieved_ms, (linked, unreached) = self._relieved_ms, self._peers()
         full_disks = self._full_disks()
         reports_disks = self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return BrokerReport(
-            linked=self._peers(linked=True)[:NAMED_MAX],
-            unreached=self._peers(linked=False)[:NAMED_MAX],
+            linked=linked[:NAMED_MAX],
+            unreached=unreached[:NAMED_MAX],
             requests_wait_ms=max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
@@ -99,7 +99,7 @@ class Condition:
             voters=status.voter_ids,
             refused_links=status.refused_links,
             generation=status.generation,
-            unreached=self._peers(linked=False),
+            unreached=self._peers()[1],
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,
             full_disks=self._full_disks(),
@@ -114,14 +114,16 @@ class Condition:
             return hold_reason(self._troubles.ahead)
         return self._refusal()
 
-    def _peers(self, *, linked: bool) -> tuple[int, ...]:
-        """Peers that have been connected, or not, for at least `LASTING_MS`. Called with every heartbeat, so that
-        changes are noticed early.
+    def _peers(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
+        """The peers that have been connected for at least `LASTING_MS`, and those that have not been for as long.
+
+        Called with every heartbeat, so that changes are noticed early.
         """
         now_ms, connected, before = self._clock.monotonic_ms(), self._quorum.connected_ids, self._links
-        self._links = {}
-        for peer in {*self._image().brokers, *self._quorum.status().voter_ids} - {self._broker_id}:
-            is_linked, since_ms = before.get(peer, (None, now_ms))
-            self._links[peer] = (peer in connected, since_ms if is_linked == (peer in connected) else now_ms)
-        lasting = (p for p, (is_linked, ms) in self._links.items() if is_linked == linked and now_ms - ms >= LASTING_MS)
-        return tuple(sorted(lasting))
+        self._links, linked, unreached = {}, list[int](), list[int]()
+        for peer in sorted({*self._image().brokers, *self._quorum.status().voter_ids} - {self._broker_id}):
+            is_linked, link = peer in connected, before.get(peer)
+            self._links[peer] = link = link if link is not None and link[0] == is_linked else (is_linked, now_ms)
+            if now_ms - link[1] >= LASTING_MS:
+                (linked if is_linked else unreached).append(peer)
+        return tuple(linked), tuple(unreached)

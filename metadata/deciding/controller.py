@@ -89,6 +89,8 @@ class Controller:
         self._balanced_ms = 0
         self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
+        self._summary: tuple[object, ClusterTroubles] = (None, ClusterTroubles())
+        """The last troubles with their facts: every heartbeat asks for them, and they seldom change."""
         self.voters_count: Callable[[], int] = lambda: 1
         """How many voters the quorum has; the driver sets it."""
         self.hold = Hold(settings.session_timeout_ms)
@@ -217,13 +219,13 @@ class Controller:
         """The problems of brokers that the image does not show; `controller_id` is this node."""
         alive = {b.broker_id for b in image.brokers.values() if self._is_alive(b, now_ms)}
         sessions = {broker_id: self._sessions[broker_id] for broker_id in alive}
-        troubles = troubles_of(
-            {broker_id: one.report for broker_id, one in sessions.items() if one.report is not None},
-            controller_id=controller_id,
-            silent=[b.broker_id for b in image.brokers.values() if b.fenced and b.broker_id not in alive],
-            without_disk=[broker_id for broker_id, session in sessions.items() if session.wants_fence],
-        )
-        return structs.replace(troubles, ahead=self.hold.broker_ids(now_ms))
+        reports = {broker_id: one.report for broker_id, one in sessions.items() if one.report is not None}
+        silent = [b.broker_id for b in image.brokers.values() if b.fenced and b.broker_id not in alive]
+        without_disk = [broker_id for broker_id, session in sessions.items() if session.wants_fence]
+        if self._summary[0] != (facts := (reports, controller_id, silent, without_disk)):
+            troubles = troubles_of(reports, controller_id=controller_id, silent=silent, without_disk=without_disk)
+            self._summary = facts, troubles
+        return structs.replace(self._summary[1], ahead=self.hold.broker_ids(now_ms))
 
     def decide(
         self, image: Image, request: DecidedRequest, *, command_id: CommandId | None, new_id: UUID, now_ms: int
