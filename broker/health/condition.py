@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from broker.clock import Clock
 from broker.controller.controller_session import ControllerSession
+from broker.health.readiness import has_committed_directory
 from broker.health.trouble_reasons import NodeView
 from kraft.quorum import MetadataQuorum
 from metadata.answers import HeartbeatAnswer
@@ -97,6 +98,7 @@ class Condition:
         return NodeView(
             node_id=self._broker_id,
             voters=status.voter_ids,
+            has_committed_directory=has_committed_directory(status),
             refused_links=status.refused_links,
             generation=status.generation,
             unreached=self._peers()[1],

@@ -24,13 +24,13 @@ def readiness_reasons(
         reasons.append("not registered yet")
     elif not is_in_service:
         reasons.append("fenced: the controller has not taken this broker into service yet")
-    if not _has_committed_directory(quorum.status()):
+    if not has_committed_directory(quorum.status()):
         reasons.append("the quorum has not let this voter's new metadata directory in yet")
     if not has_disk:
         reasons.append("every log directory is offline")
     return reasons
 
 
-def _has_committed_directory(status: QuorumStatus) -> bool:
+def has_committed_directory(status: QuorumStatus) -> bool:
     """False for a voter with a new, empty directory: it does not count until it has caught up (S16)."""
     return all(voter.directory_ok for voter in status.voters if voter.node_id == status.node_id)

@@ -26,6 +26,7 @@ class NodeView:
     voters: Collection[int]
     unreached: Collection[int] = ()
     """Peers that it has not been connected to for a while."""
+    has_committed_directory: bool = True
     has_controller_session: bool = True
     troubles: ClusterTroubles = NO_TROUBLES
     """The controller's last summary; outdated without a session."""
@@ -166,6 +167,8 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
             f"; node {view.node_id} does not reach {unreached}" if unreached else ""
         )
         yield "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved"
+    elif not view.has_committed_directory and len(view.voters) == 1:
+        yield "the only voter has lost its metadata: `kraft quorum recover --dry-run` shows what the other nodes have"
     elif unreached and not view.has_controller_session:
         yield from (_cut_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:

@@ -120,10 +120,9 @@ def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, req
         assert story.evidence.served < checker.served_records(story.cluster), "the last release still opens it"
 
 
-@VERSIONS
-def test_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin, version, tmp_path):
-    story = begin(1, version)
-    voter, folder = story.nodes[0], tmp_path / "node-2"
+def format_the_only_voter_again(story: Story, folder: Path) -> set[str]:
+    """Add node 2 with records, and give node 1 an empty disk; returns these records."""
+    voter = story.nodes[0]
     folder.mkdir()
     http, kafka, peer = free_ports(3)
     broker = story.cluster.nodes[2] = Node(2, folder, http, 0)
@@ -137,6 +136,24 @@ def test_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin
     backups.stop(voter)
     backups.wipe(voter)
     voter.start("--format")
+    return records
+
+
+def test_the_only_voter_that_is_formatted_again_waits_for_a_recovery_from_its_brokers_log(begin, tmp_path):
+    story = begin(1)
+    records = format_the_only_voter_again(story, tmp_path / "node-2")
+    voter, broker = story.nodes
+    wait_until(lambda: "kraft quorum recover" in " ".join(advice.reasons_of(voter)), "the voter says what helps")
+    story.cluster.kraft("quorum", "recover", "--yes")
+    story.cluster.wait_ready()
+    assert records
+    assert (records, []) == (checker.listed_records(broker), list(checker.crashes(story.nodes)))
+
+
+def test_before_version_4_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin, tmp_path):
+    story = begin(1, 3)
+    records = format_the_only_voter_again(story, tmp_path / "node-2")
+    voter, broker = story.nodes
 
     def has_noticed() -> bool:
         return not broker.is_running() or (voter.is_running() and bool(advice.reasons_of(broker)) and voter.is_ready())
@@ -154,7 +171,7 @@ def test_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin
 
 @VERSIONS
 @pytest.mark.parametrize("line", ["", r"controller.quorum.voters=\1"], ids=["removed", "only itself"])
-def test_a_voter_with_other_voters_in_its_file_ends_before_it_writes(begin, version, line):
+def test_other_voters_in_a_voters_file_change_nothing(begin, version, line):
     story = begin(3, version)
     node = story.cluster[3]
     backups.stop(node)
@@ -168,8 +185,13 @@ def test_a_voter_with_other_voters_in_its_file_ends_before_it_writes(begin, vers
 
     before = files()
     node.start()
-    assert (2, True) == (node.exit_code(), "controller.quorum.voters" in node.log_tail())
-    assert before == files()
+    if version == 3:
+        assert (2, True) == (node.exit_code(), "controller.quorum.voters" in node.log_tail())
+        assert before == files()
+    else:  # its log has the voters
+        node.wait_ready()
+        assert 3 == len(node.ask("/v3/clusters/-/quorum")["voters"])
+        backups.stop(node)
     node.config_file.write_text(good)
     story.start()
     assert [] == story.judge(must_serve_all=True)
