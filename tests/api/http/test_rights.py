@@ -18,6 +18,7 @@ from tests.api.http.open_transactions import Transactions
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.route_requests import Names, body_of, name_of, path_of
 from tests.api.kafka.rights import CLOSED, allow, deny, set_acls
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -89,6 +90,8 @@ class World:
             await self.api.commit(NAMES.group, {(NAMES.topic, 0): 0}, headers=ROOT, node=2)
 
     async def ask(self, route, user, names=NAMES):
+        nodes, index = self.api.cluster.running_nodes, self.node.image.applied_index
+        await until(lambda: all(one.image.applied_index >= index for one in nodes), "coordinators have the ACLs too")
         body = body_of(route, names)
         if route.path.endswith("/records:acknowledge"):
             lock = ReceiptLock(SharedPartition(self.node.image.topic_ids[NAMES.topic], 0), (0, 0))
