@@ -6,6 +6,9 @@ AddOffsetsToTxn and then waits for that broker, without a timeout, until any of 
 closes (`rd_kafka_coord_req_fsm` in rdkafka_coord.c). So the coordinator of the transaction closes its connection if the
 transaction stays open and the group has moved since the producer's last offsets. A producer that was only slow
 connects again; that happens at most once for each move of the group.
+
+The producer asks for the coordinator at most once a second, and may have got the former one just before the move. So
+the connection closes a while after the move, also if the transaction has timed out meanwhile.
 """
 
 import asyncio
@@ -56,23 +59,27 @@ class StalledProducers:
 
         def check() -> None:
             latest.check.cancel()  # releases the id and the connection
-            if not self._is_ongoing(transactional_id):
+            if self._state(transactional_id) is not State.ONGOING:
+                return
+            has_moved = self._leader_epoch(offsets) != known_epoch
+            latest.check = loop.call_later(STALLED_S, wake if has_moved else check)
+
+        def wake() -> None:
+            latest.check.cancel()
+            if self._state(transactional_id) in (State.PREPARE_COMMIT, State.COMPLETE_COMMIT):
                 return
             latest.leader_epoch = self._leader_epoch(offsets)
-            if latest.leader_epoch == known_epoch:
-                latest.check = loop.call_later(STALLED_S, check)
-                return
             reason = "its producer may wait for a former coordinator of its group"
             logger(api="kafka").info("connection closed", transactional_id=transactional_id, reason=reason)
             close()
 
         latest = self._latest[key] = _Offsets(self._leader_epoch(offsets), loop.call_later(STALLED_S, check))
 
-    def _is_ongoing(self, transactional_id: str) -> bool:
+    def _state(self, transactional_id: str) -> State | None:
         try:
-            return self._transactions.describe(transactional_id).state is State.ONGOING
+            return self._transactions.describe(transactional_id).state
         except RefusedError:
-            return False
+            return None
 
     def _leader_epoch(self, offsets: TransactionPartition) -> int:
         state = self._image().partition(offsets.topic_id, offsets.partition)

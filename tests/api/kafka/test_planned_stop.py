@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
+from uuid import UUID
 
 import pytest
 from msgspec import structs
@@ -10,6 +12,7 @@ from msgspec import structs
 from api.kafka.flow import stalled_producers
 from broker import leadership_handover
 from broker.groups.host import OFFSETS_TOPIC
+from broker.transactions.transaction import State, TransactionPartition
 from metadata.requests import ElectLeadersRequest, Heartbeat, PartitionName
 from tests.api.kafka.group_requests import joining, stable
 from tests.api.kafka.messages import batch, produce
@@ -151,3 +154,15 @@ async def test_a_producer_of_librdkafka_that_stalls_after_its_group_has_moved_is
     assert b"" == await waiting.closed()
     await stays(java)
     await stays(await stalled(producer, "librdkafka"))
+
+
+@pytest.mark.parametrize(("end", "is_closed"), [(State.COMPLETE_ABORT, True), (State.COMPLETE_COMMIT, False)])
+async def test_a_stalled_producer_is_disconnected_a_while_after_the_move_unless_it_commits(monkeypatch, end, is_closed):
+    monkeypatch.setattr(stalled_producers, "STALLED_S", 0.001)
+    states, closed = [State.ONGOING, end], []
+    host = SimpleNamespace(describe=lambda _: SimpleNamespace(state=states.pop(0)))
+    image = SimpleNamespace(partition=lambda *_: SimpleNamespace(leader_epoch=1))
+    watch = stalled_producers.StalledProducers(host, lambda: image)
+    watch.on_offsets_added("billing", TransactionPartition("t", 0, UUID(int=1)), lambda: closed.append(len(states)))
+    await until(lambda: not states)
+    assert [0] * is_closed == closed
