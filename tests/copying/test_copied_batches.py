@@ -1,5 +1,7 @@
 """`POST P/batches` keeps offsets, and it alone writes to a topic with `mirror.source` (R5)."""
 
+import io
+
 import pytest
 
 from api.http.protocol.media import RECORD_BATCH
@@ -22,7 +24,7 @@ def at(offset, *values, **keywords):
 
 async def post(site, expected_offset, body=b"", query="", **options):
     path = f"/topics/t/partitions/0/batches?expected_offset={expected_offset}{query}"
-    return await site.http("POST", path, data=body, headers={"Content-Type": RECORD_BATCH}, **options)
+    return await site.http("POST", path, data=io.BytesIO(body), headers={"Content-Type": RECORD_BATCH}, **options)
 
 
 async def offsets(site):

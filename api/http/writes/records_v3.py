@@ -171,7 +171,7 @@ class SchemaBatchV3(Struct, forbid_unknown_fields=True, omit_defaults=True):
 class ProduceRequestData(Struct, forbid_unknown_fields=True, kw_only=True):
     """A key or value."""
 
-    type: DataType | None = None
+    type: DataType | UnsetType = UNSET
     """How `data` is written: as text, as any JSON, as bytes in base64, or as JSON that a schema encodes.
 
     Without it a schema does: by default the latest of the subject `TOPIC-key` or `TOPIC-value`."""

@@ -68,11 +68,14 @@ class TieredCourse(ReplicationCourse):
         cluster = self._cluster
         await cluster.until(lambda: cluster.metadata.all_count, "all voters up to date", HEALED_WITHIN_S)
         await cluster.until(cluster.is_fully_replicated, "all replicas in sync", HEALED_WITHIN_S)
+        cluster.answers_are_due = False
+        await cluster.run_for(0.5)  # for those that were due
         node_id = min(node_id for node_id, replica in cluster.replicas() if not replica.is_leader)
         cluster.replace_disk(node_id)
         await cluster.run_for(0.1)
         cluster.start(node_id)
         await cluster.run_for(1.0)
+        cluster.answers_are_due = True
         await cluster.until(cluster.is_fully_replicated, "the new replicas in sync", HEALED_WITHIN_S)
         for log in [replica.log for owner_id, replica in cluster.replicas() if owner_id == node_id]:
             cluster.processes[node_id].os_process.context.run(cluster.store_checkers.check_new_replica, log)
