@@ -181,9 +181,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
             except ProcessDeath:
                 raise
             except BaseException as error:  # noqa: BLE001 - raised where the future is awaited, as from a thread
-                future.set_exception(error)
+                if not future.cancelled():
+                    future.set_exception(error)
             else:
-                future.set_result(result)
+                if not future.cancelled():
+                    future.set_result(result)
 
         executor.submit(run)
         return future

@@ -162,7 +162,8 @@ def test_before_version_4_a_broker_keeps_its_records_when_the_only_voter_is_form
     backups.stop(broker)
     broker.start()
     wait_until(
-        lambda: not broker.is_running() or re.search("regist|histor", " ".join(advice.reasons_of(broker))), "why"
+        lambda: not broker.is_running() or re.search("does not know it|histor", " ".join(advice.reasons_of(broker))),
+        "why",
     )
     assert not broker.is_ready()
     assert records
