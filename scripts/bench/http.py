@@ -127,7 +127,7 @@ def fetch_cases(topic: str, batches: int) -> list[Case]:
 
     return [
         case("v3 fetch JSON auto", "application/json"),
-        case("v3 fetch JSON auto, 9 batches", "application/json", batches_each=9),
+        case("v3 fetch JSON auto, 8 batches", "application/json", batches_each=8),
         case("v3 fetch JSON string", "application/json", "&format=string"),
         case("v3 fetch JSON binary", "application/json", "&format=binary"),
         case("v3 fetch MessagePack", "application/msgpack"),
