@@ -65,7 +65,7 @@ class Troubles:
                 trouble.is_shown = True
                 by_cause.setdefault(trouble.cause, []).append(subject)
         for cause, subjects in by_cause.items():
-            self._warn(f"{names_text(subjects)}: {cause}")
+            self._warn(f"{names_text(sorted(subjects))}: {cause}")
         if self._ended:
             self._notice(f"Going on: {names_text(list(dict.fromkeys(self._ended)))}.")
             self._ended.clear()

@@ -18,7 +18,7 @@ class ManualClock:
 
 
 def quorum_with(*connected: int) -> SimpleNamespace:
-    status = SimpleNamespace(voter_ids=[1, *connected], refused_links=(), generation=0)
+    status = SimpleNamespace(voter_ids=[1, *connected], voters=(), refused_links=(), generation=0)
     return SimpleNamespace(connected_ids=frozenset(connected), status=lambda: status)
 
 
