@@ -29,6 +29,8 @@ PAUSE_S: Final = 0.2
 ASK_AGAIN_S: Final = 0.5
 """A busy worker takes nothing for so long if a last delivery waits, which another worker may take meanwhile. The time
 doubles until the worker is free, so that jobs of other partitions can't keep it busy for ever."""
+SIGNAL_S: Final = 0.25
+"""A signal that reaches another thread, or comes just before a wait, is handled only when the main thread wakes."""
 QUIET_S: Final = 5.0
 """A shorter absence of the cluster is not reported."""
 LAST_VERDICTS_S: Final = 30.0
@@ -97,7 +99,7 @@ class Worker:
         while self._running_count:
             if len(self._signals) > 1:
                 self._commands.abort()
-            self._count_ended(wait_s=None)
+            self._count_ended(wait_s=SIGNAL_S)
         self._commands.close()
         while not self._spare_clients.empty():
             self._spare_clients.get().close()
@@ -109,7 +111,7 @@ class Worker:
         while self._stopped_s is None:
             self._count_ended()
             if self._running_count >= (1 if must_be_alone else self._slots):
-                self._count_ended(wait_s=None)
+                self._count_ended(wait_s=SIGNAL_S)
                 continue
             if not self._running_count:
                 pause_s, due_s = ASK_AGAIN_S, 0.0
@@ -128,10 +130,10 @@ class Worker:
             if drains and answer is not None and not records and not self._running_count and self._is_drained():
                 return
 
-    def _count_ended(self, *, wait_s: float | None = 0.0) -> None:
-        """`wait_s`: how long to wait for the first event; None for as long as it takes."""
+    def _count_ended(self, *, wait_s: float = 0.0) -> None:
+        """`wait_s`: how long to wait for the first event, at most `SIGNAL_S`."""
         with contextlib.suppress(Empty):
-            self._running_count -= self._events.get(timeout=wait_s)
+            self._running_count -= self._events.get(timeout=min(wait_s, SIGNAL_S))
             while True:
                 self._running_count -= self._events.get_nowait()
 

@@ -90,11 +90,13 @@ async def test_the_exit_code_decides_and_drain_waits_for_every_retry(nodes, tmp_
     assert (3, 2) == (errors.count("it will run again"), errors.count("given up"))
 
 
-async def test_a_signal_lets_the_running_job_finish_and_takes_no_other(nodes, tmp_path):
+@pytest.mark.parametrize("thread", ["main", "other"])
+async def test_a_signal_lets_the_running_job_finish_and_takes_no_other(nodes, tmp_path, thread):
     queue = await HttpQueue(nodes).create("first", "second")
     async with worker(queue, tmp_path, HOLD) as process:
         await until(lambda: lines(tmp_path / "pids"))
-        process.send_signal(signal.SIGTERM)
+        others = {int(one.name) for one in Path(f"/proc/{process.pid}/task").iterdir()} - {process.pid}
+        os.kill(process.pid if thread == "main" else min(others), signal.SIGTERM)  # Linux prefers the named thread
         assert b"waiting for 1 running job" in await process.stderr.readline()
         (tmp_path / "go").touch()
         await ended(process)
