@@ -61,6 +61,10 @@ def lines(path):
     return path.read_text().splitlines() if path.exists() else []
 
 
+def threads_of(pid):
+    return {int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()}
+
+
 def is_running(pid):
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
@@ -95,7 +99,7 @@ async def test_a_signal_lets_the_running_job_finish_and_takes_no_other(nodes, tm
     queue = await HttpQueue(nodes).create("first", "second")
     async with worker(queue, tmp_path, HOLD) as process:
         await until(lambda: lines(tmp_path / "pids"))
-        others = {int(one.name) for one in Path(f"/proc/{process.pid}/task").iterdir()} - {process.pid}
+        others = threads_of(process.pid) - {process.pid}
         os.kill(process.pid if thread == "main" else min(others), signal.SIGTERM)  # Linux prefers the named thread
         assert b"waiting for 1 running job" in await process.stderr.readline()
         (tmp_path / "go").touch()
