@@ -43,7 +43,10 @@ class Bench:
 
     def fill(self, topic: str, *, partitions: int, size_bytes: int) -> None:
         self._admin.create_topics([NewTopic(topic, partitions, 1)])[topic].result()
+        deadline_s = time.monotonic() + 60
         while not self._is_led(topic):
+            if time.monotonic() > deadline_s:
+                raise SystemExit(f"bench: the source has no leaders for {topic} after a minute")
             time.sleep(0.1)
         for number in range(size_bytes // len(VALUE)):
             self._send(topic, number // 2 % partitions)
