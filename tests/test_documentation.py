@@ -21,7 +21,6 @@ from scripts.settings_tables import filled
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted((ROOT / "docs").glob("*.md"))
 LINKING_PAGES = [*sorted(ROOT.glob("*.md")), *PAGES, *sorted(ROOT.glob("tests/*/README.md"))]
-PAGE_LINES_MAX = 200
 CONFIGURATION = (ROOT / "docs" / "configuration.md").read_text()
 TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
 GROUP_SETTINGS = (ROOT / "docs" / "group-settings.md").read_text()
@@ -213,13 +212,6 @@ def test_every_command_and_option_that_is_named_exists():
 
 
 # -- the pages -------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_a_page_is_short_enough_to_be_read(page):
-    """The rows of routes do not count: they are generated, and a reader looks one up."""
-    lines = sum(not re.match(r"\| `(GET|POST|PUT|PATCH|DELETE) ", line) for line in page.read_text().splitlines())
-    assert lines <= PAGE_LINES_MAX, f"{page.name} has {lines} lines"
 
 
 def anchors(page):

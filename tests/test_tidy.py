@@ -26,8 +26,6 @@ TOP_LEVEL = PACKAGES | {
 MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
 FOLDER_FILES_MAX = 30
-README_LINES_MAX = 120
-DECISION_LINES_MAX = 60
 
 NAMES_OF_NOTHING = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 KAFKA_WORDS = {
@@ -65,7 +63,7 @@ VAGUE_WORDS_LEFT = {
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
 left in `cli`, `kraft` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
-CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQC][1-9]\d?(?![\w:]\d|\w)")
+CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
 
 
@@ -74,6 +72,7 @@ def no_garbage_collection():
     """It would walk the syntax trees of all files again and again, for half of the time."""
     gc.disable()
     yield
+    code_lines_of.cache_clear()
     nodes_of.cache_clear()
     tree_of.cache_clear()
     gc.enable()
@@ -141,18 +140,39 @@ def called_name(call: ast.Call) -> str:
 # --- size: what grows past these holds two ideas ---------------------------------------------------------------------
 
 
-def lines_of(path: Path) -> int:
-    """The lines of a file without its imports, which a reader skips."""
-    statements = tree_of(path).body if path.suffix == ".py" else []
-    imports = [node for node in statements if isinstance(node, ast.Import | ast.ImportFrom)]
-    return text_of(path).count("\n") - sum(node.end_lineno - node.lineno + 1 for node in imports)
+@functools.cache
+def code_lines_of(path: Path) -> frozenset[int]:
+    """The numbers of the lines that hold code.
+
+    Comments, docstrings and blank lines are left out, so that a cap is never a reason to shorten an explanation. So
+    are imports, which a reader skips.
+    """
+    lines = enumerate(text_of(path).split("\n"), 1)
+    numbers = {number for number, line in lines if line.strip() and not line.lstrip().startswith("#")}
+    for node in nodes_of(path) if path.suffix == ".py" else []:
+        if is_docstring(node) or isinstance(node, ast.Import | ast.ImportFrom):
+            numbers -= set(range(node.lineno, node.end_lineno + 1))
+    return frozenset(numbers)
+
+
+def is_docstring(node: ast.AST) -> bool:
+    """Whether the statement is only a text, which documents a module, a class, a function or an attribute."""
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant) and isinstance(node.value.value, str)
+
+
+def test_only_code_counts_against_a_cap(tmp_path):
+    source = tmp_path / "explained.py"
+    source.write_text(
+        '"""A module,\nexplained."""\nimport os\n\ndef f():\n    """Why."""\n    # Because.\n    return os  # too\n'
+    )
+    assert {5, 8} == code_lines_of(source)
 
 
 def test_a_module_fits_in_a_head():
     def too_long() -> Iterator[str]:
         for path in committed():
-            if (path.suffix == ".py" or is_script(path)) and (lines := lines_of(path)) > MODULE_LINES_MAX:
-                yield f"{path}: {lines} lines, at most {MODULE_LINES_MAX}: split it, one idea a file, named by its noun"
+            if (path.suffix == ".py" or is_script(path)) and (lines := len(code_lines_of(path))) > MODULE_LINES_MAX:
+                yield f"{path}: {lines} lines of code, at most {MODULE_LINES_MAX}: split it, one idea a file"
 
     none_of(too_long())
 
@@ -169,19 +189,14 @@ def test_a_function_fits_on_a_screen():
         for path in python_files():
             for node in nodes_of(path):
                 if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                    lines = (node.end_lineno or node.lineno) - node.lineno + 1
+                    lines = len(code_lines_of(path).intersection(range(node.lineno, node.end_lineno + 1)))
                     if lines > FUNCTION_LINES_MAX:
                         yield (
-                            f"{path}:{node.lineno}: {node.name} has {lines} lines, at most {FUNCTION_LINES_MAX}: "
-                            "name its second idea and make it a function"
+                            f"{path}:{node.lineno}: {node.name} has {lines} lines of code, "
+                            f"at most {FUNCTION_LINES_MAX}: name its second idea and make it a function"
                         )
 
     none_of(too_long())
-
-
-def test_the_readme_is_read_in_one_sitting():
-    lines = text_of(Path("README.md")).count("\n")
-    assert lines <= README_LINES_MAX, f"README.md has {lines} lines, at most {README_LINES_MAX}: move detail to docs/"
 
 
 # --- names -----------------------------------------------------------------------------------------------------------
@@ -380,7 +395,7 @@ def test_what_has_a_shebang_can_be_run():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^\| ([STLGMQC]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
+    defined = re.findall(r"^\| ([STLGMQCVRH]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
     assert len(defined) == len(set(defined)), "docs/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:
@@ -392,13 +407,11 @@ def test_a_cited_invariant_is_defined():
     none_of(undefined())
 
 
-def test_decisions_are_numbered_and_short():
+def test_decisions_are_numbered():
     decisions = [path for path in committed() if path.parts[:2] == ("docs", "decisions")]
     assert [f"{number:04}" for number in range(1, len(decisions) + 1)] == [path.name[:4] for path in decisions], (
         "docs/decisions/ counts 0001, 0002, ... without a gap or a double: rename the newer one"
     )
-    for path in decisions:
-        assert text_of(path).count("\n") <= DECISION_LINES_MAX, f"{path}: half a page: context, decision, consequences"
 
 
 def test_links_between_pages_lead_somewhere():
