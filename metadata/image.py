@@ -24,7 +24,9 @@ TRANSACTIONS_METADATA_VERSION = 3
 """From this version on every node knows transactions and their markers."""
 OPERATIONS_METADATA_VERSION = 4
 """From this version on nodes report more about their disks, and prove to which history their files belong."""
-LATEST_METADATA_VERSION = 4
+SAFEGUARDS_METADATA_VERSION = 5
+"""From this version on every node runs release 0.3.0 or a later one, and reads what that release stores and sends."""
+LATEST_METADATA_VERSION = 5
 LATEST_TRANSACTION_VERSION = 2
 TIMELINES_MAX = 1_000
 EPOCH_STEP = 10**6

@@ -88,8 +88,8 @@ def test_the_version_only_rises_and_only_from_where_it_was_seen():
 
 def test_a_version_that_some_broker_does_not_support_is_refused_with_its_name():
     world = World(brokers=2)
-    refused = world.propose(SetMetadataVersion(expected_version=1, version=5))
-    assert "brokers [1, 2] do not support metadata version 5" in refused.message
+    refused = world.propose(SetMetadataVersion(expected_version=1, version=99))
+    assert "brokers [1, 2] do not support metadata version 99" in refused.message
 
 
 def test_an_old_program_can_not_join_a_newer_cluster():
@@ -104,7 +104,7 @@ def test_an_old_program_can_not_join_a_newer_cluster():
 def test_setting_the_current_version_changes_nothing():
     world = World(brokers=1)
     assert Done(index=world.image.applied_index) == world.ask(SetMetadataVersionRequest(version=1))
-    with pytest.raises(RefusedError, match="must be from 1 to 4"):
+    with pytest.raises(RefusedError, match=f"must be from 1 to {LATEST_METADATA_VERSION}"):
         world.ask(SetMetadataVersionRequest(version=9))
 
 

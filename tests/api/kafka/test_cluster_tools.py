@@ -3,6 +3,7 @@
 import pytest
 
 from api.kafka.api_versions import FIXED_FEATURES
+from metadata.image import LATEST_METADATA_VERSION
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
@@ -137,11 +138,11 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
 @pytest.mark.parametrize("version", API[ApiKey.UPDATE_FEATURES].versions)
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""
-    answer = await update_features(client, version, kraft_version=1, kraft_metadata_version=4)
+    answer = await update_features(client, version, kraft_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
     assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
     for refused in (
         {"metadata_version": 30}, {"kraft_version": 0}, {"kraft_version": 1, "made_up": 1}, {"made_up": 0},
-        {"kraft_metadata_version": 5}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
+        {"kraft_metadata_version": 99}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
     ):  # fmt: skip
         answer = await update_features(client, version, **refused)
         assert (ErrorCode.INVALID_UPDATE_VERSION, 0) == (answer.error_code, len(answer.results)), refused
@@ -165,8 +166,8 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     answer = await update_features(client, 2, transaction_version=2)
     assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
     assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
-    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=4)
-    assert (ErrorCode.NONE, [4, 1]) == (answer.error_code, (await finalized())[:2])
+    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
+    assert (ErrorCode.NONE, [LATEST_METADATA_VERSION, 1]) == (answer.error_code, (await finalized())[:2])
     codes = [(await update_features(client, 2, group_version=level)).error_code for level in (0, 1)]
     assert [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE] == codes
 
