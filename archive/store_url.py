@@ -29,8 +29,12 @@ class S3Url(NamedTuple):
     """`credentials=instance`: without keys in the environment, ask the cloud for those of this machine or pod."""
 
     def __str__(self) -> str:
+        """The whole URL, which `parse_store_url` reads back, so that a message can advise a command with it."""
         place = f"s3://{self.bucket}/{self.prefix}".rstrip("/")
-        return f"{place}?endpoint={self.endpoint}" if self.endpoint else place
+        credentials = "instance" if self.uses_instance_credentials else None
+        options = {"endpoint": self.endpoint, "region": self.region, "credentials": credentials}
+        query = "&".join(f"{name}={value}" for name, value in options.items() if value)
+        return f"{place}?{query}" if query else place
 
 
 def parse_store_url(text: str) -> FolderUrl | S3Url:

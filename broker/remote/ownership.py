@@ -5,6 +5,7 @@ copy of the data folders, a changed URL and a folder that is not shared change n
 """
 
 import asyncio
+import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -153,7 +154,7 @@ class Ownership:
             )
         if newest.token is None:
             return f"{url} is a backup, not a cluster's store: give remote.storage.url another place"
-        take_over = f"`kraft restore '{url}' --take-over`"
+        take_over = f"`kraft restore {shlex.quote(url)} --take-over`"
         if newest.cluster_id != image.cluster_id:
             return (
                 f"{url} belongs to cluster {newest.cluster_id}: give remote.storage.url another place, or run "

@@ -1,6 +1,7 @@
 """Finds the checkpoint that a restore takes, lists all of a store, and checks the files of one."""
 
 import re
+import shlex
 from typing import Any, Final
 
 from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint
@@ -36,7 +37,8 @@ async def _numbers(store: Store) -> list[int]:
     except MissingFileError:
         raise Failure(f"there is no backup in {store.url}: it has no checkpoint", ExitCode.NOT_FOUND) from None
     raise Failure(
-        f"the first backup in {store.url} is running, or was cut short: `kraft backup` completes it", ExitCode.NOT_FOUND
+        f"the first backup there is running, or was cut short: `kraft backup {shlex.quote(store.url)}` completes it",
+        ExitCode.NOT_FOUND,
     )
 
 

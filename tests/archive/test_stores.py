@@ -166,3 +166,11 @@ def test_a_wrong_url_is_refused_without_repeating_a_key(text):
     with pytest.raises(ValueError) as raised:
         parse_store_url(text)
     assert "SECRET" not in str(raised.value).replace("AWS_SECRET", "")
+
+
+@pytest.mark.parametrize("endpoint", ["", "&endpoint=http://[::1]:9000/s3"])
+@pytest.mark.parametrize("region", ["", "&region=eu-west-1"])
+@pytest.mark.parametrize("credentials", ["", "&credentials=instance"])
+def test_a_url_is_shown_whole(endpoint, region, credentials):
+    url = parse_store_url(f"s3://bucket/it's 100%25?{credentials}{region}{endpoint}")
+    assert url == parse_store_url(str(url))
