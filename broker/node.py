@@ -7,9 +7,8 @@ It starts and stops them in order. Listeners call its methods. It leads no parti
 import asyncio
 import itertools
 import ssl
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any
 from uuid import UUID
 
 from broker.access.audit import Audit
@@ -57,6 +56,7 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.traffic_history import TrafficHistory
+from kraft.background.tasks import Tasks
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
@@ -87,6 +87,8 @@ class Node:
         self._identity = identity
         self._log = logger()
         self._loop = asyncio.get_running_loop()
+        self.tasks = Tasks(self.fail)
+        """The owner of the node's background tasks; an exception in one of them stops the node."""
         self.machine = machine
         self.clock = machine.clock
         self.purgatory = AsyncPurgatory(self._loop)
@@ -121,7 +123,7 @@ class Node:
         self._heartbeats: Heartbeats | None = None
         self._registration: Registration | None = None
         self.condition = self._new_condition()
-        self._fetchers = Fetchers(self._fetch_settings(), self._run)
+        self._fetchers = Fetchers(self._fetch_settings(), self.tasks.start)
         self._damage_reports = DamageReports(lambda: self.image, self._fetchers, lambda: self._heartbeats)
         self._reconciler = self._new_reconciler()
         self._in_sync_changes = InSyncReplicasChanges(
@@ -139,7 +141,6 @@ class Node:
         self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
-        self._tasks: list[asyncio.Task[None]] = []
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
 
@@ -193,7 +194,7 @@ class Node:
         self._cluster_image.observe(self.remote.on_image_change)
         self._cluster_image.observe(self._controller.on_image_change)
         await self.quorum.start()
-        self._run(self._controller.run(), "controller")
+        self.tasks.start(self._controller.run(), "controller")
 
     async def start(
         self,
@@ -228,19 +229,19 @@ class Node:
         self._cluster_image.observe(self._heartbeats.on_image_change)
         self._heartbeats.report_lost("DAMAGED", self._directories.damaged_partitions())
         self._heartbeats.report_lost("MISSING", self._directories.vanished_partitions())
-        self._run(self._heartbeats.run(), "heartbeats")
-        self._run(self._in_sync_changes.run(), "in-sync replicas")
-        self._run(self._reconciler.comparisons.run(), "log comparisons")
-        self._run(self._directories.maintain(), "log maintenance")
-        self._run(self._directories.space.run(), "freeing of full disks")
-        self._run(self._full_disks.run(), "handover from full disks")
+        self.tasks.start(self._heartbeats.run(), "heartbeats")
+        self.tasks.start(self._in_sync_changes.run(), "in-sync replicas")
+        self.tasks.start(self._reconciler.comparisons.run(), "log comparisons")
+        self.tasks.start(self._directories.maintain(), "log maintenance")
+        self.tasks.start(self._directories.space.run(), "freeing of full disks")
+        self.tasks.start(self._full_disks.run(), "handover from full disks")
         if self.config.auto_leader_rebalance_enable:
             preferred = PreferredHandover(self.handover, self._reconciler, self._cluster_image)
-            self._run(preferred.run(), "handover to preferred leaders")
-        self.coordinators.run(self._run)
-        self._run(self.traffic.run(), "traffic history")
+            self.tasks.start(preferred.run(), "handover to preferred leaders")
+        self.coordinators.run(self.tasks.start)
+        self.tasks.start(self.traffic.run(), "traffic history")
         if self.config.cleaning.is_enabled:
-            self._run(self._cleaning.run(), "log cleaning")
+            self.tasks.start(self._cleaning.run(), "log cleaning")
 
     async def hand_over(self) -> None:
         """Controlled shutdown: report not ready and let the controller move this broker's leaderships, for a while.
@@ -257,13 +258,11 @@ class Node:
         self.condition.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
-            self._run(self.handover.relieve(), "overload handover")
+            self.tasks.start(self.handover.relieve(), "overload handover")
 
     async def stop(self) -> None:
         """Stop all tasks, sync and close the logs; also after a failed start."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.tasks.close()
         await self.remote.close()
         await self.coordinators.close()
         self._reconciler.close()
@@ -274,17 +273,6 @@ class Node:
         await self._directories.close()
         self.purgatory.close()
         await self.quorum.stop()
-
-    def _run(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
-        task = self._loop.create_task(work, name=name)
-        task.add_done_callback(self._on_task_done)
-        self._tasks.append(task)
-        return task
-
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        """Stop the node if a task fails, which is a bug."""
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self.fail(error)
 
     def fail(self, error: BaseException) -> None:
         """Report a bug or a failed quorum; the process waits for `failed` and stops."""

@@ -27,8 +27,9 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
 from broker.remote.sweep import Settled, Sweep
-from broker.remote.tasks import Tasks, wait_for_event
 from broker.steps import collect
+from kraft.background.backoff import wait_for_event
+from kraft.background.tasks import Tasks
 from kraft.errors import QuorumError
 from metadata.image import Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps

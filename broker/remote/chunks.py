@@ -13,7 +13,7 @@ from typing import Final
 from uuid import UUID
 
 from archive.objects import ObjectHead
-from broker.remote.tasks import Budget
+from broker.remote.budget import Budget
 from wire.record_batch import HEADER_BYTES, LENGTH_END
 
 CACHE_BYTES: Final = 32 << 20

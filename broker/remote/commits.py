@@ -5,7 +5,7 @@ from typing import Final
 
 from broker.errors import OutcomeUnknownError
 from broker.remote.context import RemoteContext
-from broker.remote.tasks import wait_for_event
+from kraft.background.backoff import wait_for_event
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.remote.remote_changes import NewManifest, NewStart, StorePartitions
 from wire.errors import RefusedError

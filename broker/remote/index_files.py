@@ -11,7 +11,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import StoreError
 from broker.remote.context import Key
 from broker.remote.ownership import Ownership
-from broker.remote.tasks import Tasks
+from kraft.background.tasks import Tasks
 
 CACHE_BYTES: Final = 8 << 20
 ENTRY_BYTES: Final = 350

@@ -17,10 +17,11 @@ from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
 from broker.remote.ownership import Ownership
 from broker.remote.reads import gap_reason
-from broker.remote.tasks import Tasks, wait_for_event
 from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
 from broker.replication.replica import Replica
 from broker.steps import Pace
+from kraft.background.backoff import wait_for_event
+from kraft.background.tasks import Tasks
 from logstore.log_config import KEEP_ALL
 from wire.errors import RefusedError
 

@@ -15,7 +15,7 @@ from archive.store import Store, StoreError
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.remote.context import RemoteContext
-from broker.remote.tasks import wait_for_event
+from kraft.background.backoff import wait_for_event
 from metadata.remote.remote_changes import SeeStore
 from metadata.remote.remote_state import CheckpointToken
 from wire.errors import RefusedError

@@ -12,9 +12,9 @@ from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.remote.context import Key, RemoteContext
-from broker.remote.tasks import Tasks
 from broker.replication.replica import Replica
 from broker.steps import Pace
+from kraft.background.tasks import Tasks
 from logstore.tiered_log import adopt_producers, lacks_producers, producers_before
 from wire.errors import ErrorCode, RefusedError
 

@@ -11,7 +11,7 @@ from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import StoredReads
 from broker.remote.searches import StoredSearches
 from broker.remote.take_over import TakeOver
-from broker.remote.tasks import Tasks
+from kraft.background.tasks import Tasks
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import StoreReport
 from metadata.delta import Delta

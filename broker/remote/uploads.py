@@ -17,10 +17,10 @@ from archive.names import FileKind, Writer, parse_key
 from archive.objects import BLOCK_BYTES, StoredObject, build_object
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError
+from broker.remote.budget import Budget
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
-from broker.remote.tasks import Budget
 from broker.replication.stored_records import continues
 from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog

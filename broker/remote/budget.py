@@ -1,0 +1,34 @@
+"""A limit for the memory that the tasks of the store hold."""
+
+import asyncio
+from collections import deque
+
+
+class Budget:
+    """Bytes that tasks take in the order of their requests. A request above the limit gets all of it."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.taken_bytes = 0
+        self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
+
+    async def take(self, size_bytes: int) -> None:
+        turn = asyncio.get_running_loop().create_future()
+        self._waiting.append((size_bytes, turn))
+        self.give_back(0)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            self.give_back(0 if turn.cancelled() else size_bytes)
+            raise
+
+    def give_back(self, size_bytes: int) -> None:
+        self.taken_bytes -= size_bytes
+        while self._waiting:
+            wanted_bytes, turn = self._waiting[0]
+            if not turn.cancelled():
+                if self.taken_bytes and self.taken_bytes + wanted_bytes > self.limit_bytes:
+                    return
+                self.taken_bytes += wanted_bytes
+                turn.set_result(None)
+            self._waiting.popleft()

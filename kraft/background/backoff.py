@@ -1,0 +1,42 @@
+"""Pauses between attempts: one that grows with each failure, and one that an event ends early.
+
+What counts as a failure, whether an unknown outcome may be repeated and when to give up is the rule of each loop.
+"""
+
+import asyncio
+
+
+class Backoff:
+    """Pauses that begin at `first_s` and grow by `factor` up to `longest_s`."""
+
+    __slots__ = ("_factor", "_first_s", "_longest_s", "next_s")
+
+    def __init__(self, first_s: float, longest_s: float, *, factor: float = 2.0) -> None:
+        self._first_s = first_s
+        self._longest_s = longest_s
+        self._factor = factor
+        self.next_s = first_s
+        """The length of the next pause, for a loop that must not pause beyond its deadline."""
+
+    def take_s(self) -> float:
+        """Return the length of the next pause, for a caller that waits in its own way; the one after it is longer."""
+        pause_s = self.next_s
+        self.next_s = min(self._factor * pause_s, self._longest_s)
+        return pause_s
+
+    async def pause(self) -> None:
+        await asyncio.sleep(self.take_s())
+
+    def reset(self) -> None:
+        """Begin with the shortest pause again, after a success."""
+        self.next_s = self._first_s
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> None:
+    """Return when the event is set, and clear it; or return at the timeout. None waits without a limit."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    except TimeoutError:
+        return
+    event.clear()

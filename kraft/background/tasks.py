@@ -1,0 +1,79 @@
+"""The owner of every task that can outlive the request or event that starts it.
+
+asyncio reports the exception of a task only when the task is garbage collected, so a task that an attribute refers to
+fails in silence. `Tasks` gives each exception to `on_bug` at once, and a node then logs it and stops.
+`tests/test_tasks_have_owners.py` refuses other ways to start a task in a node.
+
+Invariants: a task that has ended is forgotten; tasks are cancelled in the order in which they were started, so that a
+seed of the simulator repeats; no task runs after `close` has returned.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from functools import partial
+from typing import Any, TypeVar
+
+Result = TypeVar("Result")
+
+
+class Tasks:
+    """Tasks that are cancelled together. Call all methods on the loop that runs the tasks."""
+
+    def __init__(self, on_bug: Callable[[BaseException], None]) -> None:
+        self.on_bug = on_bug
+        self._running: dict[asyncio.Task[Any], None] = {}
+        """A dictionary, because a set would not keep the order."""
+        self._is_closed = False
+
+    @property
+    def count(self) -> int:
+        """The number of tasks that have not ended."""
+        return len(self._running)
+
+    def child(self) -> "Tasks":
+        """Return an owner for a part that must end its tasks at a moment of its own; that part closes it."""
+        return Tasks(self.on_bug)
+
+    def start(
+        self,
+        work: Coroutine[Any, Any, Result],
+        name: str,
+        *,
+        may_raise: tuple[type[Exception], ...] = (),
+        context: Context | None = None,
+    ) -> asyncio.Task[Result]:
+        """Run `work` until it ends or is cancelled. After `close`, the task is cancelled before its first step.
+
+        `may_raise`: the exceptions that are answers for the callers that await the task. Any other one is a bug.
+        `context`: the context variables of the task; by default a copy of the caller's.
+        """
+        task = asyncio.get_running_loop().create_task(work, name=name, context=context)
+        self._running[task] = None
+        task.add_done_callback(partial(self._on_done, may_raise=may_raise) if may_raise else self._on_done)
+        if self._is_closed:
+            task.cancel()
+        return task
+
+    def _on_done(self, task: asyncio.Task[Any], may_raise: tuple[type[Exception], ...] = ()) -> None:
+        del self._running[task]
+        if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, may_raise):
+            error.add_note(f"in the task {task.get_name()!r}")
+            self.on_bug(error)
+
+    async def wait(self, timeout_s: float) -> None:
+        """Return when the tasks that run now have ended, or at the timeout."""
+        if self._running:
+            await asyncio.wait(self._running, timeout=timeout_s)
+
+    def cancel(self) -> None:
+        """Cancel all tasks without waiting for their end."""
+        for task in self._running:
+            task.cancel()
+
+    async def close(self) -> None:
+        """Cancel all tasks and wait for their end."""
+        self._is_closed = True
+        self.cancel()
+        while self._running:  # a task may start another one in its `finally`
+            await asyncio.wait(self._running)
