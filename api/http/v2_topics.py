@@ -28,10 +28,10 @@ from api.http.protocol.media import (
     negotiate,
 )
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.reads.batch_records import records_in
+from api.http.reads.batch_records import Allowance, records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import fetch_batches
-from api.http.reads.partition_records import MAX_INT32, ReadQuery, fetch_query_of
+from api.http.reads.partition_records import ReadQuery, fetch_query_of
 from api.http.reads.record_rendering import (
     SchemaDataType,
     convert_records,
@@ -212,7 +212,7 @@ async def get_records(request: web.Request) -> web.StreamResponse:
         redirect_to_leader(context, request, topic, partition)
     batches = await fetch_batches(context, topic, partition, wanted, may_forward=not is_forwarded(request))
     request_bytes().reserve_answer(len(batches.data))
-    runs, next_offset = records_in(batches, max_records=query.max_records or MAX_INT32)
+    runs, next_offset = records_in(batches, max_records=wanted.max_records, allowance=Allowance(wanted.max_bytes))
     if media_type == MSGPACK:
         body = _encode_msgpack(records_packed(runs, partition))
     elif media_type in WITH_SCHEMA_V2:

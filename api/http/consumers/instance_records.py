@@ -19,18 +19,17 @@ from msgspec import Meta
 
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
-from api.http.consumers.group_pull import PullLimits, pull
-from api.http.protocol.errors import DAMAGED, PASSING_STATUSES, ApiError, bad_request
+from api.http.protocol.errors import DAMAGED, PASSING_STATUSES, ApiError, bad_request, topic_not_found
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
-from api.http.reads.batch_records import Allowance, RecordRuns, records_in
+from api.http.reads.leader_reads import RecordsLeft
+from api.http.reads.many_partitions import AnswerRecords, Position, ReadLimits, read_available, wait_for_any
 from api.http.reads.partition_records import MAX_BYTES_DEFAULT, MAX_INT32, POLL_TIMEOUT_MS_MAX, PollTimeoutField
 from api.http.reads.record_rendering import (
     FORMATS,
     FormatName,
-    convert_records,
     decoded_records_v2,
     records_packed,
     records_v2,
@@ -48,7 +47,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from api.http.consumers.consumer_instance import ConsumerInstance
-    from api.http.consumers.group_pull import PullResult
+    from api.http.reads.batch_records import RecordRuns
     from api.http.reads.leader_reads import Batches
     from api.http.routing.context import Context
     from api.http.routing.coordinating import GroupRequest
@@ -59,6 +58,9 @@ PAUSE_S: Final = 0.05
 """Pause before it retries partitions that cannot be read now."""
 _encode: Final = msgspec.json.Encoder().encode
 _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
+
+
+PullResult = dict["TopicPartition", "Batches | ApiError"]
 
 
 class PollQuery(Query):
@@ -145,11 +147,12 @@ async def _next_records(
             away = await instance.find_positions()
             is_incomplete = bool(away) or instance.lacks_positions
             left_ms = 0 if is_incomplete else int((until_s - loop.time()) * 1000)
+            limits = ReadLimits(shape.max_bytes, shape.max_records, instance.settings.isolation)
+            positions = {partition: at for partition, at in instance.positions.items() if partition not in blocked}
             min_bytes = max(1, instance.settings.fetch_min_bytes)
-            limits = PullLimits(shape.max_bytes, min_bytes, left_ms, instance.settings.isolation, shape.max_records)
-            positions = {one: at for one, at in instance.positions.items() if one not in blocked}
-            pulled = await pull(context, positions, limits, changed)
-            parts, newly_blocked = await _convert(instance, pulled, positions, shape, _decoder(context, shape))
+            pulled = await _pull(context, positions, limits, min_bytes=min_bytes, timeout_ms=left_ms, until=changed)
+            taken = AnswerRecords(limits, _decoder(context, shape))
+            parts, newly_blocked = await _sort_out(instance, pulled, positions, shape, taken)
             blocked = newly_blocked if changed.is_set() else blocked | newly_blocked
             if instance.names_blocked or len(blocked) == len(instance.positions):
                 _raise_blocked(instance, blocked)
@@ -167,6 +170,33 @@ async def _next_records(
                 await _pause(changed, min(pause_s, until_s - loop.time()))
     finally:
         instance.polling.release()
+
+
+async def _pull(
+    context: Context,
+    offsets: dict[TopicPartition, int],
+    limits: ReadLimits,
+    *,
+    min_bytes: int,
+    timeout_ms: int,
+    until: asyncio.Event,
+) -> PullResult:
+    """Return the batches from these offsets on, and wait if there are none.
+
+    There is no wait if a position can move past markers or aborted records: the caller moves it, and pulls again.
+    """
+    positions: dict[TopicPartition, Position] = {}
+    pulled: PullResult = {}
+    for partition, offset in offsets.items():
+        if (topic := context.node.image.topic(partition.topic)) is None:
+            pulled[partition] = topic_not_found(partition.topic)
+        else:
+            positions[partition] = Position(topic, partition.partition, offset)
+    pulled |= await read_available(context, positions, limits, RecordsLeft(limits.max_records), lists_all=False)
+    if not positions or timeout_ms <= 0 or any(isinstance(b, ApiError) or b.has_moved for b in pulled.values()):
+        return pulled
+    arrived = await wait_for_any(context, positions, limits, min_bytes=min_bytes, timeout_ms=timeout_ms, until=until)
+    return pulled | arrived
 
 
 def _is_next(instance: ConsumerInstance, part: Part) -> bool:
@@ -187,38 +217,33 @@ def _decoder(context: Context, shape: AnswerFormat) -> RecordDecoder | None:
     return RecordDecoder(context.node.schemas, is_v2=is_v2) if is_v2 or shape.form == "schema" else None
 
 
-async def _convert(
+async def _sort_out(
     instance: ConsumerInstance,
     pulled: PullResult,
     positions: dict[TopicPartition, int],
     shape: AnswerFormat,
-    decoder: RecordDecoder | None,
+    taken: AnswerRecords,
 ) -> PollResult:
     """Convert the pulled records, and sort out the blocked partitions."""
-    found = PollResult([], {})
-    left, allowance = shape.max_records, Allowance()
-    for one, batches in pulled.items():
-        if instance.positions.get(one) != positions[one] or left == 0:
+    result = PollResult([], {})
+    for partition, batches in pulled.items():
+        if instance.positions.get(partition) != positions[partition] or taken.records_left == 0:
             continue  # sought or revoked meanwhile
         if isinstance(batches, ApiError):
-            _note_failure(instance, one, batches, found)
+            _note_failure(instance, partition, batches, result)
             continue
         try:
-            taken, next_offset = records_in(batches, max_records=left, allowance=allowance)
-            if decoder is not None:
-                taken, next_offset = await decoder.decode_first(one.topic, taken, next_offset)
-            records, next_offset = convert_records(taken, next_offset, one, _converter(shape, one))
+            records, next_offset = await taken.take(partition, batches, _converter(shape, partition))
         except ApiError as error:
             if error.status in PASSING_STATUSES:
                 raise
-            found.blocked[one] = error
+            result.blocked[partition] = error
             continue
         if records:
-            found.parts.append(Part(one, batches, records, next_offset))
-            left -= len(records)
-        elif instance.positions.get(one) == positions[one]:
-            instance.positions[one] = max(positions[one], next_offset)  # skip markers and aborted records
-    return found
+            result.parts.append(Part(partition, batches, records, next_offset))
+        elif instance.positions.get(partition) == positions[partition]:
+            instance.positions[partition] = max(positions[partition], next_offset)  # skip markers and aborted records
+    return result
 
 
 def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiError, found: PollResult) -> None:

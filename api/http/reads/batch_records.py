@@ -12,6 +12,7 @@ from typing import Final, Literal, TypeAlias
 from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_error
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.leader_reads import Batches
+from metadata.integers import MAX_INT32
 from wire.errors import RefusedError
 from wire.record_batch import (
     CODEC_MASK,
@@ -29,6 +30,8 @@ ANSWER_WEIGHT_MAX: Final = 10_000
 """What is converted for one answer, within a few hundredths of a second."""
 VALUE_BYTES_A_WEIGHT: Final = 512
 BATCH_WEIGHT: Final = 4
+RECORD_BYTES_MIN: Final = 7
+"""The size of an empty record in a batch."""
 _HEADERS: Final = attrgetter("headers")
 _VALUE: Final = attrgetter("value")
 CREATE_TIME: Final = "CREATE_TIME"
@@ -44,12 +47,33 @@ RecordRuns: TypeAlias = list[tuple[TimestampType, list[Record]]]
 
 
 class Allowance:
-    """How much more one answer may have. A record counts 1, and so do each header and each 512 bytes of a value."""
+    """How much more one answer may have.
 
-    __slots__ = ("left",)
+    `left` bounds the work of converting it: a record counts 1, and so do each header and each 512 bytes of a value.
+    `bytes_left` is what remains of the client's `max_bytes`. A fetch returns at least one whole batch, however large,
+    so that limit has to be applied again to single records.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("bytes_left", "left", "max_bytes")
+
+    def __init__(self, max_bytes: int = MAX_INT32) -> None:
         self.left = ANSWER_WEIGHT_MAX
+        self.bytes_left = self.max_bytes = max_bytes
+
+    def take_fitting(self, records: list[Record]) -> list[Record]:
+        """Return the first records whose keys, values and headers fit `bytes_left`, and subtract their bytes.
+
+        The first record of an answer always fits, or a reader could never get past a large record.
+        """
+        for index, (_, _, key, value, headers) in enumerate(records):
+            size_bytes = RECORD_BYTES_MIN + len(key or b"") + len(value or b"")
+            for name, content in headers:
+                size_bytes += len(name) + len(content or b"")
+            if size_bytes > self.bytes_left and self.bytes_left < self.max_bytes:
+                self.left = 0
+                return records[:index]
+            self.bytes_left -= size_bytes
+        return records
 
 
 def _weight(records: list[Record]) -> int:
@@ -86,11 +110,12 @@ def _take_small_batches(
     """Parse the small, plain batches from `position` on that the answer takes whole; returns their records and end."""
     records: list[Record] = []
     unpack, last_position, weight_left = _HEADER.unpack_from, len(data) - HEADER_BYTES, allowance.left
+    first_position, end_max = position, min(len(data), position + allowance.bytes_left)
     while position <= last_position and weight_left > 0:
         header: _HeaderFields = unpack(data, position)
         base_offset, length, attributes, last_delta, base_timestamp, count = header
         end = position + LENGTH_END + length
-        if attributes & (CODEC_MASK | LOG_APPEND_TIME_BIT) or base_offset < start or end > len(data):
+        if attributes & (CODEC_MASK | LOG_APPEND_TIME_BIT) or base_offset < start or end > end_max:
             break
         if length > WHOLE_BYTES_MAX or not (0 < count == last_delta + 1 <= SMALL_BATCH_RECORDS and count <= left):
             break
@@ -111,6 +136,7 @@ def _take_small_batches(
             weight_left -= BATCH_WEIGHT + _weight(records[-count:])
         position, left = end, left - count
     allowance.left = weight_left
+    allowance.bytes_left -= position - first_position
     return records, position
 
 
@@ -121,6 +147,7 @@ def _take_batch(
     following = start
     if left == 0 or allowance.left <= 0:  # not earlier: the reader gets past the markers after its last record
         return left, following
+    fits_whole = not batch.attributes & CODEC_MASK and batch.size_bytes <= allowance.bytes_left
     try:
         for run in batch.record_runs(start, left + 1):  # one more shows that the answer ends inside the batch
             records = [record for record in run if record.offset >= start] if run and run[0].offset < start else run
@@ -128,7 +155,11 @@ def _take_batch(
                 continue
             if left == 0 or allowance.left <= 0:
                 return left, following
-            taken = records[:left]
+            taken = records[:left] if fits_whole else allowance.take_fitting(records[:left])
+            if not taken:
+                return left, following
+            if fits_whole and following == start:
+                allowance.bytes_left -= batch.size_bytes
             runs.append((LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME, taken))
             left, following = left - len(taken), taken[-1].offset + 1
             allowance.left -= _weight(taken)

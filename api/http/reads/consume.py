@@ -8,7 +8,6 @@ be read.
 """
 
 import asyncio
-import itertools
 from functools import partial
 from typing import Annotated, Final
 
@@ -22,17 +21,16 @@ from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.replies import body_reply
-from api.http.reads.batch_records import Allowance, records_in
-from api.http.reads.isolation import Isolation, IsolationQuery
-from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, RecordsLeft, fetch_batches
+from api.http.reads.isolation import IsolationQuery
+from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, RecordsLeft
+from api.http.reads.many_partitions import AnswerRecords, Position, ReadLimits, read_available, wait_for_any
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
-from api.http.reads.record_rendering import FetchedRecord, Form, convert_records, records_v3
+from api.http.reads.record_rendering import FetchedRecord, Form, records_v3
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.paths import check_partition, find_partition, find_topic
-from broker.steps import first_results
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
@@ -92,9 +90,6 @@ class ConsumeResponse(Struct, forbid_unknown_fields=True):
 
 
 _encode: Final = msgspec.json.Encoder().encode
-AT_ONCE: Final = 8
-"""Partitions read at the same time. With one batch each, this bounds the memory that a pull takes beyond its limit."""
-_turns: Final = itertools.count()
 
 FetchResults = dict[int, Batches | ApiError]
 
@@ -105,52 +100,39 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     query = query_of(request, ConsumeQuery)
     wanted = await parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")
-    positions = _positions(topic, wanted, only, context, query.isolation)
+    positions = _positions(topic, wanted, only)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
-    max_records = wanted.max_poll_records
-    for left in RecordsLeft(max_records), RecordsLeft(MAX_INT32):
+    limits = ReadLimits(max_bytes, wanted.max_poll_records, query.isolation)
+    for left in RecordsLeft(limits.max_records), RecordsLeft(MAX_INT32):
         with context.interruptions.interruptible(client_rights()):
-            found = await _fetch_all(context, topic, positions, left, max_bytes=max_bytes, timeout_ms=query.timeout)
-        _raise_client_error(found)
-        request_bytes().reserve_answer(sum(len(b.data) for b in found.values() if isinstance(b, Batches)))
-        decoder = RecordDecoder(context.node.schemas) if query.format == "schema" else None
-        listed, is_full = await _convert(topic.name, found, form, max_records, decoder)
-        if is_full or left.count:
+            fetched = await _fetch_all(context, positions, limits, left, timeout_ms=query.timeout)
+        _raise_client_error(fetched)
+        request_bytes().reserve_answer(sum(len(b.data) for b in fetched.values() if isinstance(b, Batches)))
+        taken = AnswerRecords(limits, RecordDecoder(context.node.schemas) if query.format == "schema" else None)
+        listed = await _list_partitions(topic.name, fetched, form, taken)
+        if taken.is_full or left.count:
             break  # else records that cannot be converted have taken the place of those of other partitions
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     return body_reply(_encode(answer))
 
 
-async def _convert(
-    name: str, found: FetchResults, form: Form, max_records: int, decoder: RecordDecoder | None
-) -> tuple[dict[int, ConsumedPartition], bool]:
-    """Convert up to `max_records` records; also returns whether the answer is full.
-
-    Where some records are cut off, `next_offset` points to the first of them.
-    """
+async def _list_partitions(
+    name: str, fetched: FetchResults, form: Form, taken: AnswerRecords
+) -> dict[int, ConsumedPartition]:
+    """Make the answer's entry for each partition. Where records are cut off, `next_offset` points to the first."""
     listed: dict[int, ConsumedPartition] = {}
     errors: list[ApiError] = []
-    left, allowance = max_records, Allowance()
-    for partition, batches in found.items():
-        if isinstance(batches, ApiError):
-            errors.append(batches)
-            listed[partition] = _failure(partition, batches)
-            continue
-        records: list[FetchedRecord] = []
-        following = batches.start_offset
+    for partition, batches in fetched.items():
         try:
-            if left:
-                runs, following = records_in(batches, max_records=left, allowance=allowance)
-                if decoder is not None:
-                    runs, following = await decoder.decode_first(name, runs, following)
-                convert = partial(records_v3, partition=partition, form=form)
-                records, following = convert_records(runs, following, (name, partition), convert)
+            if isinstance(batches, ApiError):
+                raise batches
+            convert = partial(records_v3, partition=partition, form=form)
+            records, following = await taken.take((name, partition), batches, convert)
         except ApiError as error:
             errors.append(error)
             listed[partition] = _failure(partition, error)
             continue
-        left -= len(records)
         listed[partition] = ConsumedPartition(
             partition_id=partition,
             next_offset=following,
@@ -159,9 +141,9 @@ async def _convert(
             log_start_offset=batches.log_start_offset,
             records=records,
         )
-    if len(errors) == len(found):
+    if len(errors) == len(fetched):
         raise errors[0]
-    return listed, left == 0 or allowance.left <= 0 or (decoder is not None and decoder.is_full)
+    return listed
 
 
 def _failure(partition: int, error: ApiError) -> ConsumedPartition:
@@ -174,9 +156,7 @@ def _failure(partition: int, error: ApiError) -> ConsumedPartition:
     )
 
 
-def _positions(
-    topic: Topic, wanted: ConsumeRequest, only: int | None, context: Context, isolation: Isolation
-) -> dict[int, FetchQuery]:
+def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None) -> dict[int, Position]:
     ways = [bool(wanted.offsets), wanted.from_beginning, wanted.timestamp is not None]
     if sum(ways) > 1:
         raise bad_request("offsets, from_beginning and timestamp exclude each other: give one")
@@ -191,68 +171,22 @@ def _positions(
     if not where:
         everywhere = None if wanted.timestamp is not None else EARLIEST if wanted.from_beginning else LATEST
         where = dict.fromkeys(range(len(topic.partitions)) if only is None else (only,), everywhere)
-    total_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
-    max_bytes = max(1, total_bytes // len(where))
-    limits = max_bytes, 1, 0, isolation, wanted.max_poll_records
-    return {p: FetchQuery(offset, wanted.timestamp, *limits) for p, offset in where.items()}
+    return {partition: Position(topic, partition, offset, wanted.timestamp) for partition, offset in where.items()}
 
 
 async def _fetch_all(
-    context: Context,
-    topic: Topic,
-    positions: dict[int, FetchQuery],
-    left: RecordsLeft,
-    *,
-    max_bytes: int,
-    timeout_ms: int,
+    context: Context, positions: dict[int, Position], limits: ReadLimits, left: RecordsLeft, *, timeout_ms: int
 ) -> FetchResults:
-    """Read the partitions, beginning with another one each time; returns them in the order of reading."""
-    found: FetchResults = {}
-    answer_by_s = asyncio.get_running_loop().time() + timeout_ms / 1000 + context.settings.fetch_timeout_s
-    order, left_bytes = list(positions), max_bytes
-
-    async def fetch(partition: int, share_bytes: int) -> Batches | ApiError:
-        wanted = positions[partition]
-        if left.count:
-            wanted = wanted._replace(max_bytes=share_bytes, max_records=min(wanted.max_records, left.count))
-        else:
-            wanted = wanted._replace(max_bytes=0)
-        outcome = await _fetch(context, topic, answer_by_s, partition, wanted)
-        if isinstance(outcome, Batches) and len(order) > 1:
-            left.subtract(outcome)
-        return outcome
-
-    turn = next(_turns) % len(order)
-    order = order[turn:] + order[:turn]
-    for start in range(0, len(order), AT_ONCE):
-        some = order[start : start + AT_ONCE]
-        # Even the smallest fetch returns a whole batch, so nothing more is fetched once the limit is reached.
-        each_bytes = max(left_bytes // len(some), 1) if left_bytes > 0 else 0
-        batches = await asyncio.gather(*(fetch(partition, each_bytes) for partition in some))
-        found.update(zip(some, batches, strict=True))
-        left_bytes -= sum(len(outcome.data) for outcome in batches if isinstance(outcome, Batches))
-    if timeout_ms == 0 or not all(isinstance(b, Batches) and not b.data for b in found.values()):
-        return found
-    # Each has its timeout from its own start, so that thousands do not end in the same turn of the loop.
-    left_ms = max(
-        0, int((answer_by_s - context.settings.fetch_timeout_s - asyncio.get_running_loop().time()) * 1000) + 1
-    )
-    ends = {partition: batches.next_offset for partition, batches in found.items() if isinstance(batches, Batches)}
-    results = await first_results(
-        _fetch(context, topic, None, p, positions[p]._replace(offset=end, timestamp_ms=None, timeout_ms=left_ms))
-        for p, end in ends.items()
-    )
-    found.update((partition, result) for partition, result in zip(ends, results, strict=True) if result is not None)
-    return found
-
-
-async def _fetch(
-    context: Context, topic: Topic, answer_by_s: float | None, partition: int, wanted: FetchQuery
-) -> Batches | ApiError:
-    try:
-        return await fetch_batches(context, topic, partition, wanted, may_forward=True, answer_by_s=answer_by_s)
-    except ApiError as error:
-        return error
+    """Read all partitions. If none of them has records or an error, wait at their ends for up to the timeout."""
+    now_s = asyncio.get_running_loop().time
+    until_s = now_s() + timeout_ms / 1000
+    answer_by_s = until_s + context.settings.fetch_timeout_s
+    fetched = await read_available(context, positions, limits, left, lists_all=True, answer_by_s=answer_by_s)
+    if timeout_ms == 0 or not all(isinstance(b, Batches) and not b.data for b in fetched.values()):
+        return fetched
+    ends = {p: positions[p]._replace(offset=b.next_offset) for p, b in fetched.items() if isinstance(b, Batches)}
+    left_ms = max(0, int((until_s - now_s()) * 1000) + 1)
+    return fetched | await wait_for_any(context, ends, limits, timeout_ms=left_ms)
 
 
 def _raise_client_error(found: FetchResults) -> None:

@@ -12,7 +12,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
-from api.http.reads.batch_records import RecordRuns, records_in
+from api.http.reads.batch_records import Allowance, RecordRuns, records_in
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, FetchQuery, fetch_batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
@@ -88,7 +88,7 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     if media_type == RECORD_BATCH:
         headers = batches.headers(context, batches.next_offset)
         return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=headers)
-    found = records_in(batches, max_records=query.max_records or MAX_INT32)
+    found = records_in(batches, max_records=wanted.max_records, allowance=Allowance(wanted.max_bytes))
     if query.format == "schema" and media_type != MSGPACK:
         found = await RecordDecoder(context.node.schemas).decode_first(topic.name, *found)
     return _answer(context, (topic.name, partition), batches, found, media_type=media_type, query=query)

@@ -101,3 +101,19 @@ def test_a_small_batch_with_any_wrong_byte_is_read_or_refused_as_by_the_whole_pa
     monkeypatch.setattr(batch_records, "SMALL_BATCH_RECORDS", 0)
     assert list(outcomes()) == found
     assert {str, tuple} == set(map(type, found))
+
+
+@pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
+@pytest.mark.parametrize(("max_bytes", "count"), [(1, 1), (1_000, 1), (10_100, 10), (10**6, 60)])
+@pytest.mark.parametrize("batch_records_count", [1, 3, 60])
+def test_max_bytes_ends_an_answer_inside_a_batch_but_not_before_its_first_record(
+    compression, max_bytes, count, batch_records_count
+):
+    fields = [(b"k" * 100, b"v" * 800, [("h", b"c" * 99)], 1000)] * batch_records_count
+    data = b"".join(
+        build_batch(fields, base_offset=offset, compression=compression) for offset in range(0, 60, batch_records_count)
+    )
+    runs, following = records_in(fetched(data, 0), max_records=999, allowance=Allowance(max_bytes))
+    offsets = [record.offset for _, records in runs for record in records]
+    assert list(range(following)) == offsets
+    assert count - (count == 10) <= following <= count  # the headers of many batches may take a record's place

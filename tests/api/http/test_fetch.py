@@ -101,6 +101,18 @@ async def test_max_records_cuts_inside_a_batch_and_the_next_fetch_goes_on(api):
     assert [f"{number}{i}" for number in range(3) for i in range(5)] == seen
 
 
+async def test_every_read_of_single_records_keeps_max_bytes_inside_a_large_batch(api):
+    await api.topic()
+    await send(api, *[b"x" * 1000] * 100)
+    partition = await api.fetch(query="max_bytes=10000")
+    assert (9, 9) == (len(partition.body["records"]), partition.body["next_offset"])
+    as_v2 = {"Accept": "application/vnd.kafka.binary.v2+json"}
+    assert 9 == len((await api("GET", "/topics/t/partitions/0/records?max_bytes=10000", headers=as_v2)).body)
+    wanted = {"from_beginning": True, "fetch_max_bytes": 10_000}
+    many = await api("POST", "/v3/clusters/-/topics/t/partitions/-/records:consume", json=wanted)
+    assert [(9, 9)] == [(len(data["records"]), data["next_offset"]) for data in many.body["partition_data_list"]]
+
+
 async def test_a_record_larger_than_max_bytes_still_comes(api):
     await api.topic()
     await send(api, b"x" * 10_000)

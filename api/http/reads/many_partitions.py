@@ -1,0 +1,149 @@
+"""One read of many partitions, for `records:consume` and for the instances of consumer groups.
+
+The first partition changes with each read, so that a busy partition does not use up the limits every time. A partition
+that cannot be read has its error in place of batches, and does not delay the others.
+"""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple, TypeVar
+
+from api.http.protocol.errors import ApiError
+from api.http.reads.batch_records import Allowance, RecordRuns, records_in
+from api.http.reads.isolation import Isolation
+from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches
+from api.http.reads.record_rendering import convert_records
+from api.http.reads.schema_decoding import RecordDecoder
+from api.http.routing.context import Context
+from broker.steps import first_results
+from metadata.image import Topic
+
+AT_ONCE: Final = 8
+"""Partitions read at the same time. With one batch each, this bounds the memory that a read takes beyond its limit."""
+
+Key = TypeVar("Key")
+_turns: Final = itertools.count()
+
+
+class Position(NamedTuple):
+    """Where a partition is read: at an offset, at `earliest` or `latest`, or else at a time."""
+
+    topic: Topic
+    partition: int
+    offset: int | str | None
+    timestamp_ms: int | None = None
+
+
+class ReadLimits(NamedTuple):
+    """The limits of a read, for all of its partitions together."""
+
+    max_bytes: int
+    max_records: int
+    isolation: Isolation
+
+
+async def read_available(
+    context: Context,
+    positions: Mapping[Key, Position],
+    limits: ReadLimits,
+    left: RecordsLeft,
+    *,
+    lists_all: bool,
+    answer_by_s: float | None = None,
+) -> dict[Key, Batches | ApiError]:
+    """Read what the partitions have now, without waiting; returns them in the order of reading.
+
+    Once `left` or the bytes are used up, further partitions are left out. With `lists_all` they are listed without
+    records instead, so that the client learns their offsets. `answer_by_s` is a deadline on the loop's clock.
+    """
+    results: dict[Key, Batches | ApiError] = {}
+    left_bytes = limits.max_bytes
+
+    async def fetch(key: Key, share_bytes: int) -> Batches | ApiError | None:
+        if not left.count and not lists_all:
+            return None
+        at, max_records = positions[key], min(limits.max_records, left.count or limits.max_records)
+        max_bytes = share_bytes if left.count else 0
+        wanted = FetchQuery(at.offset, at.timestamp_ms, max_bytes, 1, 0, limits.isolation, max_records)
+        result = await _fetch(context, at, wanted, answer_by_s)
+        if isinstance(result, Batches) and len(positions) > 1:
+            left.subtract(result)
+        return result
+
+    order = list(positions)
+    turn = next(_turns) % max(len(order), 1)
+    order = order[turn:] + order[:turn]
+    for start in range(0, len(order), AT_ONCE):
+        if not lists_all and (left_bytes <= 0 or not left.count):
+            break
+        keys = order[start : start + AT_ONCE]
+        # Even the smallest fetch returns a whole batch, so nothing more is fetched once the limit is reached.
+        each_bytes = max(left_bytes // len(keys), 1) if left_bytes > 0 else 0
+        fetched = await asyncio.gather(*(fetch(key, each_bytes) for key in keys))
+        results.update((key, result) for key, result in zip(keys, fetched, strict=True) if result is not None)
+        left_bytes -= sum(len(result.data) for result in fetched if isinstance(result, Batches))
+    return results
+
+
+async def wait_for_any(
+    context: Context,
+    positions: Mapping[Key, Position],
+    limits: ReadLimits,
+    *,
+    timeout_ms: int,
+    min_bytes: int = 1,
+    until: asyncio.Event | None = None,
+) -> dict[Key, Batches | ApiError]:
+    """Wait until a partition has `min_bytes`, for the timeout, or until the event is set; returns what has arrived.
+
+    Each fetch has the timeout from its own start, so that thousands of them do not end in the same turn of the loop.
+    """
+    wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
+    fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
+    if until is None:
+        results: list[Batches | ApiError | None] = await first_results(fetches)
+    else:
+        _, *results = await first_results(itertools.chain([_wait_until_set(until)], fetches))
+    return {key: result for key, result in zip(positions, results, strict=True) if result is not None}
+
+
+async def _wait_until_set(event: asyncio.Event) -> None:
+    await event.wait()
+
+
+async def _fetch(context: Context, at: Position, wanted: FetchQuery, answer_by_s: float | None) -> Batches | ApiError:
+    try:
+        return await fetch_batches(context, at.topic, at.partition, wanted, may_forward=True, answer_by_s=answer_by_s)
+    except ApiError as error:
+        return error
+
+
+class AnswerRecords:
+    """Takes the records of one answer out of the batches of its partitions, until the answer is full."""
+
+    def __init__(self, limits: ReadLimits, decoder: RecordDecoder | None) -> None:
+        self.records_left = limits.max_records
+        self._allowance = Allowance(limits.max_bytes)
+        self._decoder = decoder
+
+    @property
+    def is_full(self) -> bool:
+        is_decoder_full = self._decoder is not None and self._decoder.is_full
+        return self.records_left == 0 or self._allowance.left <= 0 or is_decoder_full
+
+    async def take(
+        self, where: tuple[str, int], batches: Batches, convert: Callable[[RecordRuns], list[Any]]
+    ) -> tuple[list[Any], int]:
+        """Return the converted records of a partition that still fit, and the offset from which to continue.
+
+        `where` is the topic's name and the partition. Raises ApiError if the first record cannot be converted.
+        """
+        if self.records_left == 0:
+            return [], batches.start_offset
+        runs, next_offset = records_in(batches, max_records=self.records_left, allowance=self._allowance)
+        if self._decoder is not None:
+            runs, next_offset = await self._decoder.decode_first(where[0], runs, next_offset)
+        records, next_offset = convert_records(runs, next_offset, where, convert)
+        self.records_left -= len(records)
+        return records, next_offset
