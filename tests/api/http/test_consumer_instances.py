@@ -50,10 +50,10 @@ async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
     assert {("t", 0): 5, ("t", 1): 5, ("t", 2): 5} == await api.committed("g"), "no body: all that was given out"
 
 
-async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_there(one_node):
-    await one_node.ready("t", 1)
-    await one_node.produce("t", 0, *(f"{number:1000}" for number in range(30)))
-    client = await Client(one_node).make(["t"])
+async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_there(api):
+    await api.ready("t", 1)
+    await api.produce("t", 0, *(f"{number:1000}" for number in range(30)))
+    client = await Client(api).make(["t"])
     for first in (0, 9):
         answer = await client("GET", "/records?timeout=30000&max_bytes=10000")
         assert list(range(first, first + 9)) == [record["offset"] for record in answer.body]
