@@ -16,6 +16,7 @@ from cli.client.login import Login, ServerAccess
 from cli.security.client_settings import LANGUAGES, PLACEHOLDER, Connection
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.output import print_data
 
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
 """Those with a user and a password, the best first."""
@@ -100,7 +101,7 @@ def _application_login(invocation: Invocation, user: str) -> Login:
 
 def _write(lines: Sequence[str], output: str | None) -> None:
     if output is None:
-        click.echo("\n".join(lines))
+        print_data("\n".join(lines), is_one_line=False)
     else:
         write_file(Path(output), "\n".join([*lines, ""]).encode(), is_private=True)
 

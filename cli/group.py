@@ -1,6 +1,5 @@
 """`kraft group`: list, describe, configure, seek and delete groups."""
 
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -16,6 +15,7 @@ from cli.completion import complete_groups, complete_topics
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span
+from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, age, print_rows
 from cli.terminal.setting_units import parse_setting
@@ -79,8 +79,7 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
     rows = [row for row in rows if kind in (None, row["type"].lower())]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
-            name = row["consumer_group_id"]
-            click.echo(printable(name) if sys.stdout.isatty() else name)
+            print_data(row["consumer_group_id"])
     elif rows or invocation.is_machine_readable:
         print_rows(invocation, _LIST_COLUMNS, rows)
     else:

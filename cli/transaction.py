@@ -1,6 +1,5 @@
 """`kraft transaction`: list, describe and abort transactions."""
 
-import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -13,6 +12,7 @@ from cli.completion import complete_partitions, complete_transactions
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, duration, facts_line, print_document, print_rows, table_lines
 
@@ -102,7 +102,7 @@ def _read_pages(client: HttpClient, path: str, limit: int) -> tuple[list[Row], i
 def _print_ids(invocation: Invocation, rows: list[Row]) -> None:
     if invocation.quiet and not invocation.is_machine_readable:
         for name in (row["transactional_id"] for row in rows):
-            click.echo(printable(name) if sys.stdout.isatty() else name, color=True)  # else click strips escapes
+            print_data(name)
     else:
         print_rows(invocation, _COLUMNS, rows)
 

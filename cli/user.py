@@ -21,6 +21,7 @@ from cli.completion import complete_users
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, print_document, print_rows
 
 COMMANDS: Final = {
@@ -107,7 +108,7 @@ def list_all() -> None:
     rows: list[dict[str, Any]] = HttpClient.of(invocation).get_list(PATH)
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
-            click.echo(row["user_name"])
+            print_data(row["user_name"])
         return
     print_rows(invocation, COLUMNS, [{name: row[name] for name in ("user_name", "mechanisms")} for row in rows])
 

@@ -10,12 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import click
-
 from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
 from cli.cluster import state_text
 from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
+from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, count, fitting_columns, table_lines, terminal_columns
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red"}
@@ -135,7 +134,7 @@ def _style_state(line: str, state: object) -> str:
 
 
 def _style(text: str, colour: str) -> str:
-    return click.style(text, fg=colour, bold=True) if wants_colour(sys.stdout) else text
+    return styled(text, colour=colour, bold=True) if wants_colour(sys.stdout) else text
 
 
 def _total_text(document: Mapping[str, Any]) -> str | None:

@@ -20,7 +20,7 @@ from cli.local.formation import check_local_settings, node_environment
 from cli.terminal.failure import Failure
 from cli.terminal.installation import ForkNode
 from cli.terminal.invocation import Invocation
-from cli.terminal.rendering import count, print_document, table_lines
+from cli.terminal.rendering import count, json_text, print_document, table_lines
 
 ORDERS: Final = ("kill", "start", "pause", "resume", "fail_next", "move_time", "mend")
 KINDS: Final = {int: "an integer", str: "a string"}
@@ -41,7 +41,7 @@ def run(invocation: Invocation, size: int, settings: Sequence[str], fork_node: F
         _report(invocation, cluster, seconds=time.monotonic() - began_s)
         for line in sys.stdin:
             if line.strip():
-                click.echo(json.dumps(_answer_line(cluster, line), ensure_ascii=False))
+                click.echo(json_text(_answer_line(cluster, line)))
     finally:
         cluster.close()
 

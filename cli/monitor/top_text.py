@@ -8,10 +8,8 @@ import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-import click
-
 from cli.terminal.invocation import wants_colour
-from cli.terminal.plain_text import fit, printable, width_of
+from cli.terminal.plain_text import fit, printable, styled, width_of
 from cli.terminal.rendering import age, count, size
 
 Row = Mapping[str, Any]
@@ -192,11 +190,11 @@ def _table(definition: Sequence[_Column], rows: Sequence[Row], rows_count: int, 
 
 def _coloured(line: str, row: Row | None) -> str:
     if row is None:
-        return click.style(line, bold=True) if wants_colour(sys.stdout) else line
+        return styled(line, bold=True) if wants_colour(sys.stdout) else line
     if row.get("node_id") is not None and row["state"] != "ready":
         return _styled(line, "red")
     return _styled(line, "yellow") if (row.get("lag_growth_per_s") or 0) >= STEADY_PER_S else line
 
 
 def _styled(text: str, colour: str) -> str:
-    return click.style(text, fg=colour) if wants_colour(sys.stdout) else text
+    return styled(text, colour=colour) if wants_colour(sys.stdout) else text

@@ -1,7 +1,6 @@
 """Record batches as `kafka-dump-log --print-data-log` prints them, or as JSON documents."""
 
 import os
-import sys
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
@@ -10,7 +9,7 @@ import click
 
 from cli.records.record_format import json_value
 from cli.terminal.invocation import Invocation
-from cli.terminal.plain_text import printable
+from cli.terminal.output import print_data
 from cli.terminal.rendering import json_text
 from logstore.inspection import FolderState, InspectedBatch, state_of
 from wire.errors import RefusedError
@@ -40,7 +39,6 @@ def dump_batches(
 
 def _dump_text(batches: Iterable[InspectedBatch], from_offset: int, limit: int | None, *, with_records: bool) -> None:
     path = ""
-    shown = printable if sys.stdout.isatty() else str  # records do not command a terminal; pipes get them as they are
     for found in islice(batches, limit):
         if found.path != path:
             path = found.path
@@ -53,7 +51,7 @@ def _dump_text(batches: Iterable[InspectedBatch], from_offset: int, limit: int |
         if with_records:
             for record in _records(found.batch, from_offset):
                 line = record if isinstance(record, str) else _record_line(record, _marker_facts(found.batch))
-                click.echo(shown(line), color=True)  # else click takes out what it holds for colours
+                print_data(line)
 
 
 def _state(found: InspectedBatch) -> FolderState:

@@ -19,7 +19,8 @@ from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, re
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.plain_text import printable, printable_lines
+from cli.terminal.output import print_data
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
 from schemas.copies import RegistryCopy
 from schemas.errors import Code
@@ -212,8 +213,12 @@ def _find(client: HttpClient, subject: str, version: str) -> Any:
     return client.get(f"{_path(subject)}/versions/{segment(version)}{deleted}")
 
 
-def _for_terminal(text: str) -> str:
-    return text if terminal_columns() is None else printable_lines(text.encode()).decode()
+def _print_text(document: dict[str, Any], lines: list[str]) -> None:
+    """Print the text of a schema, which a file must get exactly, or the document as JSON."""
+    if current().is_machine_readable:
+        print_document(current(), document, ())
+    elif lines:
+        print_data("\n".join(lines), is_one_line=False)
 
 
 def _readable(text: str) -> str:
@@ -236,7 +241,7 @@ def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
     found = client.get(f"/schemas/ids/{schema_id}") if subject is None else _find(client, subject, version)
     text = found["schema"].removesuffix("\n")
     is_one_long_line = terminal_columns() is not None and "\n" not in text
-    print_document(current(), found, [_for_terminal(_readable(text) if is_one_long_line else text)])
+    _print_text(found, [_readable(text) if is_one_long_line else text])
 
 
 @command()
@@ -266,7 +271,7 @@ def diff(*, subject: str, versions: tuple[str, ...]) -> None:
         versions = (*versions, "latest") if _is_version(versions[0]) else ("latest", *versions)
     (old_name, old), (new_name, new) = map(side, versions)
     lines = list(difflib.unified_diff(old, new, old_name, new_name, lineterm=""))
-    print_document(current(), {"old": old_name, "new": new_name, "lines": lines}, map(_for_terminal, lines))
+    _print_text({"old": old_name, "new": new_name, "lines": lines}, lines)
     if not lines:
         current().notice("They have the same text.")
 

@@ -2,8 +2,12 @@
 
 A command that only prints ends when its output fails, every other one finishes its work first. Invariant: after its
 first failure an output drops everything, so that neither the command nor the interpreter's last flush fails again.
+
+This is also the one place where control characters in names and messages are escaped. Records, and other data that a
+pipe must get byte for byte, go to `sys.stdout.buffer` or through `print_data`.
 """
 
+import codecs
 import io
 import os
 import select
@@ -13,6 +17,7 @@ from contextlib import contextmanager
 from typing import Any, TextIO
 
 from cli.terminal.failure import OutputClosed
+from cli.terminal.plain_text import for_display, printable, printable_lines
 
 
 class Outlet(io.FileIO):
@@ -41,6 +46,27 @@ class Outlet(io.FileIO):
         return written
 
 
+class _EscapedText(io.TextIOWrapper):
+    """`sys.stdout` or `sys.stderr` of a command: text that is written to it can't command a terminal."""
+
+    def write(self, text: str) -> int:
+        if not isinstance(text, str):  # click writes b"" to find out whether a stream takes bytes
+            raise TypeError(f"write() argument must be str, not {type(text).__name__}")
+        super().write(for_display(text))
+        return len(text)
+
+
+def print_data(text: str, *, is_one_line: bool = True) -> None:
+    """Print what another program may read: a pipe or file gets the text exactly, and a terminal gets it escaped."""
+    if sys.stdout.isatty():
+        shown = printable(text) if is_one_line else printable_lines(text.encode(errors="backslashreplace")).decode()
+        sys.stdout.write(f"{shown}\n")
+    elif isinstance(sys.stdout, _EscapedText):
+        io.TextIOWrapper.write(sys.stdout, f"{text}\n")
+    else:
+        sys.stdout.write(f"{text}\n")
+
+
 @contextmanager
 def outlet(name: str, *, is_needed: bool) -> Iterator[Outlet | None]:
     """Put an `Outlet` below `sys.stdout` or `sys.stderr` within the block; None for an in-memory stream."""
@@ -50,8 +76,10 @@ def outlet(name: str, *, is_needed: bool) -> Iterator[Outlet | None]:
         return
     usual.flush()
     raw = Outlet(descriptor, name, is_needed=is_needed)
-    stream = io.TextIOWrapper(
-        io.BufferedWriter(raw), usual.encoding, usual.errors, line_buffering=usual.isatty() or name == "stderr"
+    # click takes a stream in ASCII for a mistake, and would write UTF-8 past this one, without escapes.
+    encoding = "utf-8" if codecs.lookup(usual.encoding).name == "ascii" else usual.encoding
+    stream = _EscapedText(
+        io.BufferedWriter(raw), encoding, usual.errors, line_buffering=usual.isatty() or name == "stderr"
     )
     setattr(sys, name, stream)
     try:

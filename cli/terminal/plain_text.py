@@ -1,15 +1,41 @@
 """Users' text on a terminal: names of groups, clients and so on may hold any character.
 
-Invariant: what `printable` returns cannot move the cursor, change colours or end a line.
+All text that a command writes to stdout or stderr passes `for_display` (see `output.py`), so no command can forget to
+escape it. That leaves line ends and tabs as they are, because it can't know whose they are. A name inside a line or a
+table therefore also passes `printable`, whose result cannot move the cursor, change colours or end a line.
 """
 
 import re
 import unicodedata
 from typing import Final
 
+import click
+
 _PLAIN: Final = re.compile(rb"[\n\t -~]*")
 _LINE_PARTS: Final = re.compile(r"[^\n\t]+")
 _STYLE: Final = re.compile(r"(\x1b\[[0-9;]*m)")
+_CONTROL: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\ud80d\ud81b]")
+_OWN_CONTROLS: Final = {chr(0xD80D): "\r", chr(0xD81B): "\x1b"}
+"""Stand-ins for the control characters of Kraft's own output. They are halves of surrogate pairs, which UTF-8 can't
+encode, so no name or message from a cluster, a file or the command line contains them."""
+
+
+def for_display(text: str) -> str:
+    r"""Return the text with escapes such as `\x1b` for its control characters, except for those of `own_controls`."""
+    return _CONTROL.sub(lambda match: _OWN_CONTROLS.get(match[0]) or printable(match[0]), text)
+
+
+def own_controls(sequence: str) -> str:
+    """Mark a control sequence as Kraft's own, so that the terminal gets it. It must contain no text of users."""
+    for stand_in, control in _OWN_CONTROLS.items():
+        sequence = sequence.replace(control, stand_in)
+    return sequence
+
+
+def styled(text: str, *, colour: str | None = None, bold: bool = False) -> str:
+    """Return the text in a colour or in bold. Control characters inside it are still escaped when it is written."""
+    before, after = click.style("\n", fg=colour, bold=bold or None).split("\n")
+    return own_controls(before) + text + own_controls(after)
 
 
 def printable(text: str) -> str:

@@ -8,10 +8,11 @@ from types import TracebackType
 from typing import Final, Self
 
 from cli.terminal.invocation import Invocation
+from cli.terminal.plain_text import own_controls
 
 FIRST_AFTER_S: Final = 0.5  # no progress line for fast commands
 INTERVAL_S: Final = 0.1
-_CLEAR: Final = "\r\x1b[K"
+_CLEAR: Final = own_controls("\r\x1b[K")
 
 
 class StatusLine:

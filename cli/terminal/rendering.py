@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli.terminal.invocation import Invocation, wants_colour
-from cli.terminal.plain_text import printable
+from cli.terminal.plain_text import printable, styled
 
 _NUMBER: Final = re.compile(r"-?(\d+|\d{1,3}(,\d{3})+)")
 """`1,234`, but not the ids `2,3,1`."""
@@ -123,12 +123,12 @@ def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], indent: 
         if widths and widths[-1] > width_left >= _WRAPPED_MIN:
             cells[-1] = _wrap(row[-1], width_left, before)
         line = indent + (" " * _GAP).join(cells).rstrip()
-        yield click.style(line, bold=True) if bold and number == 0 else line
+        yield styled(line, bold=True) if bold and number == 0 else line
 
 
 def facts_line(facts: Sequence[str], *, indent: int = 0) -> str:
     """Join `Topic: a`, `Partition: 0`... with tabs, as Kafka's tools do; on a terminal with blanks, wrapped."""
-    width = terminal_columns()
+    width, facts = terminal_columns(), [printable(fact) for fact in facts]
     if width is None:
         return "\t" * indent + "\t".join(facts)
     lines = [" " * _GAP * indent + facts[0]]

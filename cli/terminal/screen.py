@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from types import FrameType, TracebackType
 from typing import Any, Final, Self
 
-from cli.terminal.plain_text import clip
+from cli.terminal.plain_text import clip, for_display
 
 _ENTER: Final = "\x1b[?1049h\x1b[?25l\x1b[?7l"
 """Alternate screen, no cursor, no wrapped lines."""
@@ -75,7 +75,7 @@ class Screen:
         """Replace everything; what lies beyond the last row and column is left out."""
         rows, columns = self.rows, self.columns
         shown = [*lines[:rows], *[""] * (rows - len(lines))]
-        _write(_BEGIN + "\n".join(_CLEAR_LINE + clip(line, columns) for line in shown) + _END)
+        _write(_BEGIN + "\n".join(_CLEAR_LINE + clip(for_display(line), columns) for line in shown) + _END)
 
     def read_keys(self, timeout_s: float) -> str:
         """Return what is typed; nothing after the timeout, or when the terminal has another size."""
@@ -109,9 +109,10 @@ class Screen:
 
 
 def _write(text: str) -> None:
-    encoding = sys.stdout.encoding
-    sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
+    """Write past the escaping of `sys.stdout`; `show` has escaped the lines already."""
     sys.stdout.flush()
+    sys.stdout.buffer.write(text.encode(sys.stdout.encoding, "backslashreplace"))
+    sys.stdout.buffer.flush()
 
 
 def _ignore(_number: int, _frame: FrameType | None) -> None:

@@ -6,6 +6,7 @@ import os
 import pty
 import struct
 import subprocess
+import sys
 import termios
 import time
 
@@ -55,6 +56,25 @@ def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     assert "\x1b[1m\\x1b]0" in terminal(*arguments, "-f", r"\x1b[1m%v\n")[1]
     assert "\x9b" not in terminal(*arguments, "--format", "json")[1]
     assert f"{record}\n" == kraft(*arguments).out
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
+def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(encoding):
+    program = r"""if True:
+        import click
+        from cli.terminal.output import outlet, print_data
+        from cli.terminal.plain_text import styled
+        name = "a\x1b]0;title\x07\r\x9b"
+        with outlet("stdout", is_needed=True), outlet("stderr", is_needed=False):
+            click.echo(name, err=True)
+            print(styled(name, bold=True))
+            print_data(name)
+    """
+    environment = os.environ | {"PYTHONIOENCODING": encoding}
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, env=environment, check=True)
+    escaped = rb"a\x1b]0;title\x07\r\x9b"
+    assert escaped + b"\n" == ended.stderr
+    assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\n".encode() == ended.stdout
 
 
 def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
