@@ -5,6 +5,7 @@ killed. It has the users' SCRAM verifiers, but never the cluster's secret or an 
 """
 
 from collections.abc import Mapping
+from enum import StrEnum
 from typing import Final
 from uuid import UUID
 
@@ -38,6 +39,31 @@ class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False
     """The partition's at that time; after a take-over, clients that still run must find a higher one."""
 
 
+class GapCause(StrEnum):
+    UNANSWERED = "unanswered"
+    TRANSACTION = "transaction"
+    """It stayed open, and no record after its first one can be copied before it ends (R2)."""
+    RESTORING = "restoring"
+    """The cluster itself had only a part of the topic, because a restore was not finished."""
+    NOT_COPIED = "not copied"
+    """The topic has `remote.log.copy.disable`."""
+    LOST = "lost"
+    """The store has lost a file of the copy, or a part of one."""
+
+
+class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Why a checkpoint has only a part of a partition."""
+
+    partition: int
+    cause: str
+    """A `GapCause`, or a cause that a later release has added."""
+    end_offset: int = -1
+    """Where a complete copy would end; -1 if that is not known."""
+    producer_id: int = -1
+    transactional_id: str | None = None
+    """These two name the open transaction, as far as it is known."""
+
+
 class TopicCopy(Struct, frozen=True, kw_only=True):
     topic_id: UUID
     name: str
@@ -50,7 +76,10 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     has_records: bool = True
     """False for a topic whose records are not copied to this store: it returns empty."""
     stale_partitions: tuple[int, ...] = ()
-    """Those that did not answer: their copies are older than the checkpoint, or incomplete."""
+    """Those that the checkpoint has only in part. `archive.completeness` writes and reads this field and the next."""
+    gaps: tuple[Gap, ...] = ()
+    mirror_source: str = ""
+    """That setting, which a restore does not bring back: the topic was being restored, or followed another cluster."""
 
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
@@ -80,6 +109,12 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     topics: tuple[TopicCopy, ...] = ()
     groups: Mapping[str, tuple[GroupOffset, ...]] = {}
     """The committed offsets by group id. They are read before the records, so no group is ahead of them (R5)."""
+    has_earlier_groups: bool = False
+    """Whether `groups` come from an earlier checkpoint, because records are lacking or a coordinator did not answer."""
+    withheld_groups: Mapping[str, tuple[GroupOffset, ...]] = {}
+    """The offsets as they were read, if records are lacking. Only the next checkpoint may use them."""
+    pattern: str | None = None
+    """In a backup of some topics, the expression that has selected them; release 0.2.0 did not record it."""
     settings: Mapping[str, str] = {}
     """The dynamic settings of all brokers."""
     access: AccessCopy | None = None

@@ -89,6 +89,17 @@ class FolderStore:
                 else:
                     yield name
 
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        def measure() -> dict[str, int]:
+            sizes = {}
+            for key in keys:
+                with contextlib.suppress(FileNotFoundError):  # deleted or renamed since the listing
+                    sizes[key] = (self._root / key).stat().st_size
+            return sizes
+
+        keys = [key async for key in self.list(prefix)]
+        return await self._run("list", prefix or "the files", measure) if keys else {}
+
     async def delete(self, keys: Sequence[str]) -> None:
         def delete() -> None:
             self._check_root()

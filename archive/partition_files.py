@@ -15,7 +15,7 @@ from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
 from archive.names import FileKind, Writer, partition_prefix
 from archive.objects import Block, ObjectHead, StoredObject, check_blocks, decode_head, decode_object
-from archive.store import Store, missing_file
+from archive.store import Store, cut_file, missing_file
 
 _MANIFEST: Final = b"KRmf"
 _PAGE: Final = b"KRpg"
@@ -76,6 +76,16 @@ class PartitionFiles:
         async for entry in self.objects_from(manifest, offset):
             if self.prefix + entry.name not in keys:
                 raise missing_file(self.store, self.prefix + entry.name)
+
+    async def check_sizes(self, manifest: Manifest, offset: int) -> None:
+        """As `check_presence`, and raise DamagedFileError for an object that is cut short."""
+        sizes = await self.store.sizes(self.prefix)
+        async for entry in self.objects_from(manifest, offset):
+            key = self.prefix + entry.name
+            if key not in sizes:
+                raise missing_file(self.store, key)
+            if sizes[key] < entry.head_bytes + entry.size_bytes:
+                raise cut_file(self.store, key, entry.head_bytes + entry.size_bytes)
 
     def _check_head(self, entry: Entry, head: ObjectHead) -> None:
         found = head.base_offset, head.end_offset, head.size_bytes

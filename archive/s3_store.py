@@ -103,6 +103,11 @@ class S3Store:
                 for file in files:
                     yield file["path"]
 
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        with self._failures("list", prefix or "the files"):
+            listing = self._bucket.list(prefix or None, chunk_size=1000)
+            return {file["path"]: file["size"] async for files in listing for file in files}
+
     async def delete(self, keys: Sequence[str]) -> None:
         if keys:
             with contextlib.suppress(MissingFileError), self._failures("delete", "files"):

@@ -48,6 +48,10 @@ class Store(Protocol):
         """The keys beneath a prefix that is empty or ends with a slash; those of one folder follow each other."""
         ...
 
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        """The size in bytes of each file beneath such a prefix, by key."""
+        ...
+
     async def delete(self, keys: Sequence[str]) -> None:
         """Delete files; a missing one is no error."""
         ...

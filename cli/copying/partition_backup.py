@@ -76,7 +76,7 @@ class PartitionBackup:
         if copy.manifest is not None:
             try:
                 manifest = await files.read_manifest(copy.manifest)
-                await files.check_presence(manifest, copy.start_offset)
+                await files.check_sizes(manifest, copy.start_offset)
             except (DamagedFileError, MissingFileError) as error:
                 progress.notice(f"{error}; copying {self.name} again.")
                 self.copy = PartitionCopy()

@@ -3,6 +3,7 @@
 import json
 import shutil
 import uuid
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -119,12 +120,17 @@ async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(k
     assert (await source.read("t"))[2][:end] == found
 
 
+def cut_last_byte(path):
+    path.write_bytes(path.read_bytes()[:-1])
+
+
+@pytest.mark.parametrize("damage", [Path.unlink, cut_last_byte])
 @pytest.mark.parametrize("pattern", ["*.batches", "*.manifest"])
-async def test_a_backup_does_not_build_on_files_that_are_gone(kraft, source, folder, pattern):
+async def test_a_backup_does_not_build_on_files_that_are_gone_or_cut(kraft, source, folder, pattern, damage):
     await source.create("t")
     await source.fill(3)
     await kraft(source, "backup", folder)
-    next(folder.rglob(pattern)).unlink()
+    damage(next(folder.rglob(pattern)))
     assert "copying t-0 again" in (await kraft(source, "backup", folder)).err
     await kraft(None, "restore", folder, "--dry-run")
 
@@ -227,6 +233,9 @@ async def test_a_quota_slows_a_backup_down_beyond_the_timeout_and_does_not_end_i
     quotas = [{"entity": {"user": None}, "limits": {"consumer_byte_rate": 700}}]
     await source.http("POST", "/quotas:alter", json={"data": quotas})
     await kraft(source, "backup", folder, "--timeout", 1)
+    await source.http("POST", "/quotas:alter", json={"data": [quotas[0] | {"limits": {"consumer_byte_rate": None}}]})
+    await kraft(source, "restore", folder, "--prefix", "x")
+    assert await source.read("t") == await source.read("xt")
 
 
 async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeypatch):

@@ -87,6 +87,12 @@ class SimulatedStore:
         for key in keys:
             yield key
 
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        await self._travel()
+        sizes = {key: len(data) for key, data in sorted(self.content.files.items()) if key.startswith(prefix)}
+        await self._travel()
+        return sizes
+
     async def delete(self, keys: Sequence[str]) -> None:
         def delete() -> None:
             for key in keys:
