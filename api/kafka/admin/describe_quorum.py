@@ -52,13 +52,15 @@ async def _answer_from_leader(
     caller: Caller, leader: Broker, version: int, request: DescribeQuorumRequest
 ) -> DescribeQuorumResponse:
     endpoint = replication_endpoint(leader)
-    tls = caller.listener.context.node.replication_tls
+    node = caller.listener.context.node
     if endpoint is not None:
         with contextlib.suppress(OSError):
             connection = await open_connection(
-                endpoint, client_id=FORWARDED_CLIENT_ID, leader_id=leader.broker_id, tls=tls
+                endpoint, client_id=FORWARDED_CLIENT_ID, leader_id=leader.broker_id, tls=node.replication_tls
             )
             try:
+                # This node has checked the client's rights, so it asks in its own name.
+                await connection.log_in(node.broker_id, node.image.access.secret)
                 answer: DescribeQuorumResponse = await connection.ask(
                     ApiKey.DESCRIBE_QUORUM, version, request, timeout_s=LEADER_TIMEOUT_S
                 )

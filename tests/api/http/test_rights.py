@@ -8,7 +8,9 @@ import pytest
 import pytest_asyncio
 
 from api.http.access.needs import Place
+from api.http.protocol.errors import NODE_ONLY, ApiError
 from api.http.routes import routes
+from api.http.routing.forwarding import Forwarder
 from api.http.shares.receipts import ReceiptLock, receipt_prefix
 from broker.groups.share.state import SharedPartition
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
@@ -89,7 +91,7 @@ class World:
         else:
             await self.api.commit(NAMES.group, {(NAMES.topic, 0): 0}, headers=ROOT, node=2)
 
-    async def ask(self, route, user, names=NAMES):
+    async def ask(self, route, user, names=NAMES, node=2):
         nodes, index = self.api.cluster.running_nodes, self.node.image.applied_index
         await until(lambda: all(one.image.applied_index >= index for one in nodes), "coordinators have the ACLs too")
         body = body_of(route, names)
@@ -97,7 +99,7 @@ class World:
             lock = ReceiptLock(SharedPartition(self.node.image.topic_ids[NAMES.topic], 0), (0, 0))
             body = {"accept": [f"{receipt_prefix(names.group, lock)}0"]}
         params = {"timeout": "0"} if route.method == "GET" and route.path.endswith(("/records", ":stream")) else None
-        return await self.api(route.method, path_of(route, names), json=body, headers=user, params=params, node=2)
+        return await self.api(route.method, path_of(route, names), json=body, headers=user, params=params, node=node)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -196,13 +198,27 @@ async def test_a_user_without_rights_is_refused_and_learns_nothing(world, route)
 
 
 @every_route
-async def test_just_the_rights_that_it_needs_are_enough(world, route):
+async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatch):
+    """Also for what a node asks others on the client's behalf: some routes would hide a refusal, and answer less."""
+    refusals, call = [], Forwarder._call
+
+    async def watched_call(*arguments, **options):
+        try:
+            return await call(*arguments, **options)
+        except ApiError as error:
+            if error.status in (401, 403) or error.error_code == NODE_ONLY:
+                refusals.append(error.message)
+            raise
+
     await world.restore(route)
     await set_acls(world.node, *map(acl_of, route.needs))
-    answer = await world.ask(route, ALICE)
-    assert is_let_in(answer), answer
-    for need in route.needs:
-        assert need.place is not Place.ANSWER or shown_by(need) in str(answer.body), answer
+    monkeypatch.setattr(Forwarder, "_call", watched_call)
+    for node in (1, 2) if route.method == "GET" else (2,):  # at least one of two does not lead the quorum
+        answer = await world.ask(route, ALICE, node=node)
+        assert is_let_in(answer), answer
+        for need in route.needs:
+            assert need.place is not Place.ANSWER or shown_by(need) in str(answer.body), answer
+    assert [] == refusals
 
 
 @every_route

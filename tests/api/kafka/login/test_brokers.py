@@ -19,6 +19,7 @@ from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.describe_cluster import DescribeClusterRequest
+from wire.messages.describe_quorum import DescribeQuorumRequest, QuorumPartition, QuorumTopic
 
 WITH_SASL = ListenerSecurity(mechanisms=(SaslMechanism.PLAIN,), failure_delay_ms=5)
 WRITER = Identity("User:writer", LOOPBACK)
@@ -74,6 +75,22 @@ async def test_replication_survives_an_upgrade_in_any_order(tmp_path, monkeypatc
             await node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=30)
             await write(cluster, topic)
         await until(lambda: len(followers(cluster)) == 2 and followers(cluster) <= ALL_NODES)
+
+
+@pytest.mark.parametrize("listener", ["open", "SASL"])
+async def test_every_node_of_a_secure_cluster_learns_the_progress_of_the_voters_from_their_leader(tmp_path, listener):
+    async with cluster_of(tmp_path, "authorizer.class.name=StandardAuthorizer", listener=listener) as cluster:
+        status = cluster.members[cluster.nodes[0].node.quorum.leader_id].node.quorum.status
+        await until(lambda: all(voter.match_index for voter in status().voters))
+        for member in cluster.nodes:
+            client = await RawClient.connect(member.clients.port)
+            await until(lambda member=member: member.clients._connections)
+            for connection in member.clients._connections:
+                connection.identity = WRITER
+            asked = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartition(0)])])
+            (partition,) = (await client.ask(ApiKey.DESCRIBE_QUORUM, asked)).topics[0].partitions
+            client.close()
+            assert all(voter.log_end_offset > 0 for voter in partition.current_voters)
 
 
 class TestBeforeTheSecret:
