@@ -18,7 +18,8 @@ from tests.waiting import wait_until
 
 RELEASE_OF_VERSION_1 = "12978a2"
 RELEASE_OF_VERSION_3 = "36f1a8e"
-METADATA_VERSIONS = {RELEASE_OF_VERSION_1: 1, RELEASE_OF_VERSION_3: 3}
+RELEASE_OF_VERSION_4 = "dac14f40"
+METADATA_VERSIONS = {RELEASE_OF_VERSION_1: 1, RELEASE_OF_VERSION_3: 3, RELEASE_OF_VERSION_4: 4}
 """That of a cluster which the release has formed."""
 PROJECT = Path(__file__).resolve().parents[2]
 SNAPSHOT_ENTRIES = 100

@@ -1,6 +1,7 @@
 """A cluster that a release wrote opens whole: every record, setting, committed offset and idempotent producer.
 
-The second format also has transactions, a user, ACLs and a quota.
+The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
+a topic whose older records are only in the store, and a backup.
 """
 
 import contextlib
@@ -28,25 +29,31 @@ from tests.faults.harness import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2)
+FORMATS = (1, 2, 3)
 NEXT_IN_ORDERS = record_batches.Producer(2001, 0, 117)
-"""Where the last producer of orders-0 stopped, in both formats."""
+"""Where the last producer of orders-0 stopped, in all formats."""
 
 
 class Released:
     """The cluster, started from its files, and what was in it."""
 
-    def __init__(self, folder: Path, number: int) -> None:
+    def __init__(self, folder: Path, number: int, *, new_cluster: bool = False, store: str | None = None) -> None:
+        """`new_cluster`: start an empty cluster beside the release's files instead, with its `store` in that folder."""
         with tarfile.open(Path(__file__).with_name(f"format-{number}.tar.xz")) as archive:
             archive.extractall(folder, filter="data")
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
         self.data = folder / "kraft-data"
         segments = sorted(self.data.glob("node-1/data/state-0.*/*.log"))
         self.state_batches = [batch for segment in segments for batch in record_batches.parse(segment.read_bytes())]
-        self._use_free_ports()
-        self.kraft("up")
+        if new_cluster:
+            self.data = folder / "new-cluster"
+            self.kraft("up", "--any-port", *(("--set", f"remote.storage.url={folder / store}") if store else ()))
+        else:
+            self._use_free_ports()
+            self.kraft("up")
         (listener,) = re.findall(r"^listeners=\w+://(.*)$", self._files()[0].read_text(), flags=re.MULTILINE)
         self.client = {"bootstrap.servers": listener}
+        self.http_port = json.loads(self._files()[-1].read_text(encoding="utf-8"))["nodes"][0]["http_port"]
 
     def produce(self, topic: str, batch: bytes) -> int:
         """Send a batch to partition 0 as a producer does; returns its offset."""
@@ -95,8 +102,13 @@ def released(started: Callable[[int], Released], request: pytest.FixtureRequest)
 
 
 def test_every_record_is_there(released):
+    assert_records_are_whole(released, list(released.manifest["partitions"]))
+
+
+def assert_records_are_whole(released: Released, names: list[str]) -> None:
     consumer = Consumer(released.client | {"group.id": "reader", "enable.partition.eof": False})
-    for name, partition in released.manifest["partitions"].items():
+    for name in names:
+        partition = released.manifest["partitions"][name]
         topic, _, number = name.rpartition("-")
         at = TopicPartition(topic, int(number))
         assert (partition["begin"], partition["end"]) == consumer.get_watermark_offsets(at, timeout=30)
@@ -176,25 +188,70 @@ def assert_transactions_are_whole(released: Released) -> None:
     assert written["offset_of_orders_0"] == committed.offset
 
 
-def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started):
-    assert_transactions_are_whole(started(2))
+@pytest.mark.parametrize("number", FORMATS[1:])
+def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started, number):
+    assert_transactions_are_whole(started(number))
 
 
-def test_users_acls_and_quotas_are_there(started):
-    released = started(2)
+@pytest.mark.parametrize("number", FORMATS[1:])
+def test_users_acls_and_quotas_are_there(started, number):
+    released = started(number)
     for command, entries in released.manifest["lists"].items():
         listed = json.loads(released.kraft(command, "list", "--format", "json"))
         assert len(entries) == len(listed)
         assert all(any(entry.items() <= one.items() for one in listed) for entry in entries), listed
 
 
-def test_a_user_logs_in_with_the_stored_password_only(started):
-    released = started(2)
+@pytest.mark.parametrize("number", FORMATS[1:])
+def test_a_user_logs_in_with_the_stored_password_only(started, number):
+    released = started(number)
     ((user, password),) = released.manifest["password"].items()
-    port = json.loads((released.data / "cluster.json").read_text(encoding="utf-8"))["nodes"][0]["http_port"]
     for given, status in ((password, 200), ("another", 401)):
-        with Client("127.0.0.1", port, timeout_s=30, headers=basic(user, given)) as client:
+        with Client("127.0.0.1", released.http_port, timeout_s=30, headers=basic(user, given)) as client:
             assert status == client.get("/v3/clusters").status
+
+
+def assert_schemas_are_whole(released: Released) -> None:
+    with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
+        for path, stored in released.manifest["schemas"].items():
+            today = client.get(path).json()
+            assert stored == today if isinstance(stored, list) else stored.items() <= today.items()
+
+
+def assert_the_queue_goes_on(released: Released) -> None:
+    """Workers get the unfinished jobs and no others, and the dead letters are there."""
+    queue = released.manifest["queue"]
+    done = released.kraft("work", queue["topic"], "-g", queue["group"], "--drain", "--", "sh", "-c", "cat; echo")
+    assert [f"job {offset}" for offset in queue["unfinished"]] == sorted(
+        done.splitlines(), key=lambda job: int(job[4:])
+    )
+    letters = released.kraft("consume", f"dlq.{queue['group']}", "--from-beginning", "-n", str(len(queue["dead"])))
+    assert queue["dead"] == letters.splitlines()
+
+
+def test_schemas_queues_and_groups_of_kip_848_are_there(started):
+    released = started(3)
+    assert_schemas_are_whole(released)
+    assert_the_queue_goes_on(released)
+    group = released.manifest["consumer_group"]
+    settings = {"group.id": group["group"], "group.protocol": "consumer", "enable.auto.commit": False}
+    with contextlib.closing(Consumer(released.client | settings)) as consumer:
+        consumer.subscribe([group["topic"]])
+        assert group["offset"] == consumer.poll(60).offset()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize(("folder", "options"), [("backup", ()), ("kraft-data/remote", ("--take-over",))])
+def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path: Path, folder: str, options: tuple[str, ...]):
+    released = Released(tmp_path, 3, new_cluster=True, store=folder if options else None)
+    try:
+        released.kraft("--yes", "restore", str(tmp_path / folder), "-r", "1", *options)
+        names = ["clicks-0"] if options else list(released.manifest["partitions"])
+        assert_records_are_whole(released, names)
+        assert_schemas_are_whole(released)
+    finally:
+        released.kraft("down")
 
 
 @pytest.mark.long
@@ -223,5 +280,9 @@ def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tm
         assert [b"order 0", b"committed", b"order 1"] == values[end:]
         if "transactions" in released.manifest:
             assert_transactions_are_whole(released)
+        if "queue" in released.manifest:
+            assert_schemas_are_whole(released)
+            assert_the_queue_goes_on(released)
+            assert_records_are_whole(released, ["clicks-0"])
     finally:
         released.kraft("down")

@@ -12,6 +12,7 @@ from kraft_bundle import pytest_plugin, testing
 
 from api.http.settings import HttpSettings
 from broker.configuration.config_keys import KEYS
+from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
@@ -20,7 +21,7 @@ from wire.messages.metadata import MetadataRequest
 
 SURFACES = {
     number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
-    for number in (1, 2)
+    for number in (1, 2, 3)
 }
 EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))
 
@@ -45,7 +46,9 @@ def test_every_command_has_its_options(surface):
     from cli.main import root  # noqa: PLC0415 - the click tree is only wanted here
 
     today = options(root, click.Context(root, info_name="kraft", **root.context_settings))
-    missing = {name: set(wanted) - today.get(name, set()) for name, wanted in surface["commands"].items()}
+    # A name that ends with a dash is only the first half of an option, where the release's help wrapped its line.
+    whole = {name: {word for word in words if not word.endswith("-")} for name, words in surface["commands"].items()}
+    missing = {name: wanted - today.get(name, set()) for name, wanted in whole.items()}
     assert {} == {name: lacking for name, lacking in missing.items() if lacking}
 
 
@@ -68,7 +71,7 @@ def test_every_kafka_api_is_served_in_its_versions(surface):
 
 @EACH_RELEASE
 def test_every_setting_is_known(surface):
-    assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS}
+    assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS}
 
 
 async def test_every_metric_is_served(tmp_path):
@@ -78,10 +81,10 @@ async def test_every_metric_is_served(tmp_path):
         client.close()
         async with cluster.client.get(cluster.url("/metrics")) as answer:
             served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
-    assert set() == set(SURFACES[2]["metrics"]) - served
+    assert set() == set(SURFACES[3]["metrics"]) - served
 
 
-@pytest.mark.parametrize(("name", "parameters"), SURFACES[2]["testing"].items(), ids=list(SURFACES[2]["testing"]))
+@pytest.mark.parametrize(("name", "parameters"), SURFACES[3]["testing"].items(), ids=list(SURFACES[3]["testing"]))
 def test_every_fixture_and_function_for_tests_takes_its_arguments(name, parameters):
     if name.startswith("fixture "):
         assert "pytest_fixture" in repr(getattr(pytest_plugin, name.removeprefix("fixture ")))
