@@ -6,16 +6,15 @@ full, since other brokers do not know in which of its directories a partition is
 """
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
 
 from broker.disks.disk_space import reported_path
 from broker.event_log import logger
 from broker.leadership_handover import LeadershipHandover
+from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.replication.replica import Replica
 from metadata.broker_reports import ClusterTroubles, FullDisk, full_disks_of
-from metadata.image import Image
 from metadata.topic_names import INTERNAL_TOPICS
 
 PAUSE_S: Final = 1.0
@@ -24,20 +23,17 @@ PAUSE_S: Final = 1.0
 class FullDiskHandover:
     """The handover of one broker."""
 
-    def __init__(
-        self, broker_id: int, handover: LeadershipHandover, reconciler: Reconciler, image: Callable[[], Image]
-    ) -> None:
-        self._broker_id = broker_id
+    def __init__(self, node: NodeContext, handover: LeadershipHandover, reconciler: Reconciler) -> None:
+        self._node = node
         self._handover = handover
         self._reconciler = reconciler
-        self._image = image
         self._disks: tuple[FullDisk, ...] = ()
         self._is_due = asyncio.Event()
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Take the controller's summary from the answer to a heartbeat."""
         self._disks = full_disks_of(troubles)
-        if any(disk.broker_id == self._broker_id for disk in self._disks):
+        if any(disk.broker_id == self._node.broker_id for disk in self._disks):
             self._is_due.set()
 
     async def run(self) -> None:
@@ -52,8 +48,8 @@ class FullDiskHandover:
 
     def _successors(self) -> dict[int | None, list[Replica]]:
         """Return the partitions that this broker leads on a full disk, grouped by the replica that should lead next."""
-        image = self._image()
-        own = {disk.path: disk for disk in self._disks if disk.broker_id == self._broker_id}
+        image = self._node.image
+        own = {disk.path: disk for disk in self._disks if disk.broker_id == self._node.broker_id}
         in_service = {broker.broker_id for broker in image.brokers.values() if broker.in_service}
         with_space = in_service - {disk.broker_id for disk in self._disks}
         with_reserve = in_service - {disk.broker_id for disk in self._disks if disk.refuses_coordinators}

@@ -18,13 +18,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
 
 from broker.controller.heartbeats import Heartbeats
-from broker.controller.producer_ids import Admin
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.replication.replica import Replica
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.image import Image
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import RefusedError
 
@@ -53,11 +52,10 @@ class Clients(Protocol):
 class LeadershipHandover:
     """The handover of one broker."""
 
-    def __init__(self, reconciler: Reconciler, *, admin: Admin, image: Callable[[], Image]) -> None:
+    def __init__(self, node: NodeContext, reconciler: Reconciler) -> None:
         self.clients: Clients | None = None
         self._reconciler = reconciler
-        self._admin = admin
-        self._image = image
+        self._node = node
         self._is_for_good = False
         self._log = logger()
 
@@ -92,7 +90,7 @@ class LeadershipHandover:
         await self._quiesce()
         heartbeats.request_shutdown(delays_fence=True)
         await _until(lambda: controller_id() is None or not self._reconciler.hold_writes(), deadline_s)
-        index = self._image().applied_index
+        index = self._node.image.applied_index
         await _until(
             lambda: controller_id() is None or heartbeats.may_shut_down.is_set() or heartbeats.applied_by_all >= index,
             deadline_s,
@@ -127,7 +125,7 @@ class LeadershipHandover:
                     some = [replica.key for replica in replicas[start : start + MAX_CHANGES_PER_COMMAND]]
                     names = tuple(PartitionName(topic_id=topic_id, partition=partition) for topic_id, partition in some)
                     request = ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=successor)
-                    await self._admin(request, timeout_s=ELECTION_TIMEOUT_S)
+                    await self._node.admin(request, timeout_s=ELECTION_TIMEOUT_S)
         except (RefusedError, OutcomeUnknownError) as error:
             self._log.warning("leaderships not handed over", reason=error.message)
         await self._reconciler.wait_until_idle()  # else a replica about to resign would take writes again

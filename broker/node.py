@@ -1,14 +1,16 @@
 """One node with all its parts: quorum, image, controller, log directories, replicas, coordinators and heartbeats.
 
-It starts and stops them in order. Listeners call its methods. It leads no partition before this process is registered
-(S10), and stops if the quorum fails.
+It builds them, and starts and stops them in the order of `Node._list_parts`. Listeners call its methods. It leads no
+partition before this process is registered (S10), and stops if the quorum fails.
 """
 
 import asyncio
 import itertools
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
+from typing import Any
 from uuid import UUID
 
 from broker.access.audit import Audit
@@ -18,7 +20,7 @@ from broker.access.optional_tokens import tokens_for
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
-from broker.cluster_image import ClusterImage
+from broker.cluster_image import ClusterImage, OnImage
 from broker.configuration.controller_settings import controller_settings_of
 from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties
@@ -30,13 +32,10 @@ from broker.controller.damage_reports import DamageReports
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.controller.registration import Registration
-from broker.coordination.host import HostContext
-from broker.coordination.shard import ShardContext
 from broker.coordinators import Coordinators
 from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
-from broker.event_log import logger
 from broker.full_disk_handover import FullDiskHandover
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
@@ -70,8 +69,23 @@ from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequ
 from wire.errors import ErrorCode, RefusedError
 
 
+@dataclass(frozen=True, slots=True)
+class Part:
+    """What the node does for one of its parts."""
+
+    name: str
+    on_image_change: OnImage | None = None
+    run: Callable[[], Coroutine[Any, Any, None]] | None = None
+    """Becomes a task when the log directories are open, and is cancelled before the first part is closed."""
+    close: Callable[[], Awaitable[None] | None] | None = None
+    """Is also called after a start that has failed."""
+
+
 class Node:
-    """A broker and its member of the quorum. Call all methods on the loop on which it was created."""
+    """A broker and its member of the quorum. It is the `NodeContext` of its parts.
+
+    Call all methods on the loop on which it was created.
+    """
 
     def __init__(
         self,
@@ -84,18 +98,16 @@ class Node:
         self.broker_id = config.node_id
         self.cluster_id = identity.cluster_id
         self.is_draining = self.listeners_open = False
-        self._identity = identity
-        self._log = logger()
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self.tasks = Tasks(self.fail)
         """The owner of the node's background tasks; an exception in one of them stops the node."""
         self.machine = machine
         self.clock = machine.clock
-        self.purgatory = AsyncPurgatory(self._loop)
+        self.purgatory = AsyncPurgatory(self.loop)
         """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
-        self._cluster_image = ClusterImage(identity.cluster_id, post=self._loop.call_soon_threadsafe, on_bug=self.fail)
+        self._cluster_image = ClusterImage(identity.cluster_id, post=self.loop.call_soon_threadsafe, on_bug=self.fail)
         self.quorum: MetadataQuorum = machine.quorum_for(config, identity, formation, self._cluster_image)
-        self.audit = Audit(now_s=self._loop.time, call_later=self._loop.call_later)
+        self.audit = Audit(now_s=self.loop.time, call_later=self.loop.call_later)
         self.authorizer = self._new_authorizer()
         self.quota_usage = QuotaUsage(config.quotas, self.clock)
         self.counts = BrokerCounts()
@@ -104,16 +116,14 @@ class Node:
         self.tokens = tokens_for(
             config.tokens, clock=self.clock, threads=machine.threads, metadata_version=self._metadata_version
         )
-        self._controller = self._new_controller()
-        self._link = ControllerLink(
-            self.quorum, broker_id=self.broker_id, image=lambda: self.image, handle_here=self._controller.handle
-        )
+        self._controller = ActiveController(self, Controller(controller_settings_of(config)))
+        self._link = ControllerLink(self, self._controller.handle)
         self.dynamic_config = DynamicConfig(config)
         self._directories = LogDirectories(
             config,
             cluster_id=identity.cluster_id,
             defaults=LogConfig.from_topic_configs(config.topic_defaults),
-            loop=self._loop,
+            loop=self.loop,
             machine=machine,
             on_offline=self._on_disk_failure,
             syncs=self.counts.log_syncs,
@@ -123,31 +133,66 @@ class Node:
         self._heartbeats: Heartbeats | None = None
         self._registration: Registration | None = None
         self.condition = self._new_condition()
-        self._fetchers = Fetchers(self._fetch_settings(), self.tasks.start)
-        self._damage_reports = DamageReports(lambda: self.image, self._fetchers, lambda: self._heartbeats)
+        self._fetchers = Fetchers(self._fetch_settings(), self.tasks)
+        self._damage_reports = DamageReports(self, self._fetchers, lambda: self._heartbeats)
         self._reconciler = self._new_reconciler()
-        self._in_sync_changes = InSyncReplicasChanges(
-            self.admin,
-            broker_id=self.broker_id,
-            broker_epoch=lambda: self.broker_epoch,
-            led=self._reconciler.led_replicas,
-            check_interval_s=config.replica_lag_time_max_ms / 2000,
-        )
+        self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas)
         self._add_coordinators()
         self.remote = self._new_remote_storage()
         self._replica_context = self._new_replica_context()
-        self._cleaning = self._log_cleaning()
-        self.handover = LeadershipHandover(self._reconciler, admin=self.admin, image=lambda: self.image)
-        self._full_disks = FullDiskHandover(self.broker_id, self.handover, self._reconciler, lambda: self.image)
+        self.handover = LeadershipHandover(self, self._reconciler)
+        self._full_disks = FullDiskHandover(self, self.handover, self._reconciler)
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
+        self._parts = self._list_parts()
+
+    def _list_parts(self) -> list[Part]:
+        """Return the parts in the order in which they see a new image and start. They are closed in reverse order.
+
+        So a part stands below the parts that it uses: transactions write to groups, and groups write to replicas.
+        """
+        config, directories, schemas = self.config, self._directories, self.coordinators.schema_host
+        cleaning = LogCleaning(
+            lambda: self.dynamic_config.current.cleaning,
+            directories=directories,
+            image=lambda: self.image,
+            machine=self.machine,
+        )
+        preferred = PreferredHandover(self, self.handover, self._reconciler)
+        parts = [
+            Part("settings", self.dynamic_config.on_image_change),
+            Part("rights", self.authorizer.on_image_change),
+            Part("quotas", self.quota_usage.on_image_change),
+            Part("quorum", partial(update_peers, self.quorum), close=self.quorum.stop),
+            Part("purgatory", close=self.purgatory.close),
+            Part("log maintenance", run=directories.maintain, close=directories.close),
+            Part("freeing of full disks", run=directories.space.run),
+            Part("tokens", close=None if self.tokens is None else self.tokens.close),
+            Part("passwords", close=self.passwords.close),
+            Part("log cleaning", run=cleaning.run if config.cleaning.is_enabled else None, close=cleaning.close),
+            Part("fetchers", self._fetchers.on_image_change),
+            Part("replicas", self._reconciler.on_image_change, close=self._reconciler.close),
+            Part("in-sync replicas", run=self._in_sync_changes.run),
+            Part("log comparisons", run=self._reconciler.comparisons.run),
+            Part("handover from full disks", run=self._full_disks.run),
+            Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
+            Part("calls between brokers", self.calls.on_image_change, close=self.calls.close),
+            Part("transactions", self.transactions.on_image_change, self.transactions.run, self.transactions.close),
+            Part("hanging transactions", self.hanging_watch.on_image_change, self.hanging_watch.run),
+            Part("share groups", self.shares.on_image_change, close=self.shares.close),
+            Part("schemas", schemas.on_image_change, close=schemas.close),
+            Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
+            Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
+            Part("traffic history", run=self.traffic.run),
+        ]
+        if config.auto_leader_rebalance_enable:
+            parts.append(Part("handover to preferred leaders", preferred.on_image_change, preferred.run))
+        return parts
 
     def _add_coordinators(self) -> None:
-        self.coordinators = parts = Coordinators(
-            self._host_context, self.config, self.authorizer, replicas=self.replicas, tls=lambda: self.replication_tls
-        )
+        self.coordinators = parts = Coordinators(self, self.authorizer)
         self.groups, self.transactions, self.schemas = parts.groups, parts.transactions, parts.schemas
         self.producer_ids, self.participant, self.shares = parts.producer_ids, parts.participant, parts.shares
         self.transaction_directory, self.hanging_watch, self.calls = parts.directory, parts.hanging_watch, parts.calls
@@ -184,15 +229,9 @@ class Node:
         self.quorum.on_request(self.recovery.answer_peer)
         self._cluster_image.on_advance = self._directories.proofs.on_image
         self.dynamic_config.observe(self._directories.on_config_change)
-        self._cluster_image.observe(self.dynamic_config.on_image_change)
-        self._cluster_image.observe(self.authorizer.on_image_change)
-        self._cluster_image.observe(self.quota_usage.on_image_change)
-        self._cluster_image.observe(partial(update_peers, self.quorum))
-        self._cluster_image.observe(self._fetchers.on_image_change)
-        self._cluster_image.observe(self._reconciler.on_image_change)
-        self._cluster_image.observe(self.coordinators.on_image_change)
-        self._cluster_image.observe(self.remote.on_image_change)
-        self._cluster_image.observe(self._controller.on_image_change)
+        for part in self._parts:
+            if part.on_image_change is not None:
+                self._cluster_image.observe(part.on_image_change)
         await self.quorum.start()
         self.tasks.start(self._controller.run(), "controller")
 
@@ -212,13 +251,11 @@ class Node:
         await self._directories.open(self._reconciler.config_of)
         self._registration = self._new_registration(http, listeners or {})
         self._heartbeats = Heartbeats(
+            self,
             self._link,
-            self.quorum,
             self._registration,
             session=self._session,
             report=self.condition.report,
-            interval_ms=self.config.broker_heartbeat_interval_ms,
-            image=lambda: self.image,
             missing_replicas=self._reconciler.missing_replicas,
             has_no_disk=lambda: self._directories.all_offline,
             on_registered=self._reconciler.on_registered,
@@ -230,18 +267,9 @@ class Node:
         self._heartbeats.report_lost("DAMAGED", self._directories.damaged_partitions())
         self._heartbeats.report_lost("MISSING", self._directories.vanished_partitions())
         self.tasks.start(self._heartbeats.run(), "heartbeats")
-        self.tasks.start(self._in_sync_changes.run(), "in-sync replicas")
-        self.tasks.start(self._reconciler.comparisons.run(), "log comparisons")
-        self.tasks.start(self._directories.maintain(), "log maintenance")
-        self.tasks.start(self._directories.space.run(), "freeing of full disks")
-        self.tasks.start(self._full_disks.run(), "handover from full disks")
-        if self.config.auto_leader_rebalance_enable:
-            preferred = PreferredHandover(self.handover, self._reconciler, self._cluster_image)
-            self.tasks.start(preferred.run(), "handover to preferred leaders")
-        self.coordinators.run(self.tasks.start)
-        self.tasks.start(self.traffic.run(), "traffic history")
-        if self.config.cleaning.is_enabled:
-            self.tasks.start(self._cleaning.run(), "log cleaning")
+        for part in self._parts:
+            if part.run is not None:
+                self.tasks.start(part.run(), part.name)
 
     async def hand_over(self) -> None:
         """Controlled shutdown: report not ready and let the controller move this broker's leaderships, for a while.
@@ -263,16 +291,9 @@ class Node:
     async def stop(self) -> None:
         """Stop all tasks, sync and close the logs; also after a failed start."""
         await self.tasks.close()
-        await self.remote.close()
-        await self.coordinators.close()
-        self._reconciler.close()
-        self._cleaning.close()
-        self.passwords.close()
-        if self.tokens is not None:
-            self.tokens.close()
-        await self._directories.close()
-        self.purgatory.close()
-        await self.quorum.stop()
+        for part in reversed(self._parts):
+            if part.close is not None and (closing := part.close()) is not None:
+                await closing
 
     def fail(self, error: BaseException) -> None:
         """Report a bug or a failed quorum; the process waits for `failed` and stops."""
@@ -303,18 +324,6 @@ class Node:
         broker = self.image.brokers.get(broker_id)
         return broker.epoch if broker is not None and broker.in_service else None
 
-    def _new_controller(self) -> ActiveController:
-        return ActiveController(
-            self.quorum,
-            Controller(controller_settings_of(self.config)),
-            node_id=self.broker_id,
-            image=lambda: self.image,
-            clock=self.clock,
-            new_id=self.machine.new_id,
-            on_bug=self.fail,
-            counts=self.counts,
-        )
-
     def _new_authorizer(self) -> Authorizer:
         return Authorizer(
             lambda: access_state_of(self.image),
@@ -326,11 +335,8 @@ class Node:
 
     def _new_condition(self) -> Condition:
         return Condition(
-            self.broker_id,
-            image=lambda: self.image,
-            quorum=self.quorum,
-            session=self._session,
-            clock=self.clock,
+            self,
+            self._session,
             hanging_transactions=lambda: self.hanging_watch.summary,
             queues=lambda: self.shares.troubles,
             full_disks=self._directories.space.full_disks,
@@ -342,25 +348,17 @@ class Node:
 
     def _new_recovery(self) -> Recovery:
         return Recovery(
-            self.quorum,
+            self,
             self._controller,
-            broker_id=self.broker_id,
-            image=lambda: self.image,
             directories=self._directories,
             registration=lambda: self._registration,
-            replica=self.replica,
             stop_leading=self._stop_leading,
-            new_id=self.machine.new_id,
-            on_recovered=self.fail,
         )
 
     def _new_remote_storage(self) -> RemoteStorage:
         return RemoteStorage(
             RemoteContext(
-                host=self._host_context(),
-                config=self.config,
-                machine=self.machine,
-                quorum=self.quorum,
+                node=self,
                 controller=self._controller,
                 coordinators=self.coordinators,
                 authorizer=self.authorizer,
@@ -401,30 +399,9 @@ class Node:
             fetchers=self._fetchers,
             quorum=self.quorum,
             topic_defaults=self.config.topic_defaults,
-            loop=self._loop,
+            loop=self.loop,
             on_failed_replica=lambda key: self._on_disk_failure([key]),
             on_damage=self._damage_reports.report,
-        )
-
-    def _log_cleaning(self) -> LogCleaning:
-        return LogCleaning(
-            lambda: self.dynamic_config.current.cleaning,
-            directories=self._directories,
-            image=lambda: self.image,
-            machine=self.machine,
-        )
-
-    def _host_context(self) -> HostContext:
-        return HostContext(
-            broker_id=self.broker_id,
-            broker_epoch=lambda: self.broker_epoch,
-            image=lambda: self.image,
-            presumed_leader=self.presumed_leader,
-            replica=self.replica,
-            wait_until_idle=self._reconciler.wait_until_idle,
-            admin=self.admin,
-            shards=ShardContext(clock=self.clock, purgatory=self.purgatory, loop=self._loop),
-            on_bug=self.fail,
         )
 
     def _fetch_settings(self) -> FetchSettings:
@@ -454,9 +431,7 @@ class Node:
             rack=self.config.rack,
             clean_shutdown=self._directories.was_clean_shutdown,
         )
-        return Registration(
-            request, link=self._link, quorum=self.quorum, directories=self._directories, image=lambda: self.image
-        )
+        return Registration(self, request, self._link, self._directories)
 
     # ---- for listeners
 
@@ -465,7 +440,7 @@ class Node:
 
         Raises RefusedError (nothing changed) or OutcomeUnknownError.
         """
-        deadline_s = self._loop.time() + timeout_s
+        deadline_s = self.loop.time() + timeout_s
         if self.broker_epoch is None:
             raise RefusedError(
                 ErrorCode.BROKER_NOT_AVAILABLE,
@@ -479,7 +454,7 @@ class Node:
                 raise RefusedError(ErrorCode.TOPIC_DELETION_DISABLED, reason)
             answer = await self._link.ask(request, timeout_s=timeout_s, command_id=command_id)
         try:
-            await self.quorum.wait_applied(answer.index, timeout_s=max(0.1, deadline_s - self._loop.time()))
+            await self.quorum.wait_applied(answer.index, timeout_s=max(0.1, deadline_s - self.loop.time()))
         except TimeoutError:
             raise OutcomeUnknownError(
                 ErrorCode.REQUEST_TIMED_OUT, f"done, but node {self.broker_id} has not applied it yet: check again soon"
@@ -500,6 +475,10 @@ class Node:
     def replica(self, topic_id: UUID, partition: int) -> Replica:
         """This broker's replica; raises RefusedError if there is none (see `Reconciler.replica`)."""
         return self._reconciler.replica(topic_id, partition)
+
+    async def wait_for_roles(self) -> None:
+        """Return when this broker's replicas have the roles that the latest image gives them."""
+        await self._reconciler.wait_until_idle()
 
     def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
         """The leader for clients: by the image, or the likely successor of this broker if it may have been replaced.

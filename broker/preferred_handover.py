@@ -8,9 +8,9 @@ import asyncio
 from typing import Final
 from uuid import UUID
 
-from broker.cluster_image import ClusterImage
 from broker.event_log import logger
 from broker.leadership_handover import LeadershipHandover
+from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.replication.replica import Replica
 from metadata.delta import Delta
@@ -23,16 +23,15 @@ GATHER_S: Final = 0.2
 class PreferredHandover:
     """The handover of one broker."""
 
-    def __init__(self, handover: LeadershipHandover, reconciler: Reconciler, cluster_image: ClusterImage) -> None:
+    def __init__(self, node: NodeContext, handover: LeadershipHandover, reconciler: Reconciler) -> None:
         self._handover = handover
         self._reconciler = reconciler
-        self._cluster_image = cluster_image
+        self._node = node
         self._moving: set[tuple[UUID, int]] = set()
         self._moved: set[tuple[UUID, int]] = set()
         self._is_due = asyncio.Event()
-        cluster_image.observe(self._on_image_change)
 
-    def _on_image_change(self, image: Image, delta: Delta) -> None:
+    def on_image_change(self, image: Image, delta: Delta) -> None:
         for topic_id, indexes in delta.changed_partitions.items():
             self._moving.update(
                 (topic_id, index) for index in indexes & {*(image.topics[topic_id].automatic_moves or ())}
@@ -53,7 +52,7 @@ class PreferredHandover:
                 logger().info("leaderships handed to their preferred brokers", partitions=moved)
 
     def _successors(self) -> dict[int | None, list[Replica]]:
-        image, moved, self._moved = self._cluster_image.image, self._moved, set()
+        image, moved, self._moved = self._node.image, self._moved, set()
         successors: dict[int | None, list[Replica]] = {}
         for key in sorted(moved):
             replica, state = self._reconciler.replicas.get(key), image.partition(*key)

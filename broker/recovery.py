@@ -8,7 +8,6 @@ recovery can be repeated, since the controller accepts no other change until the
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
-from uuid import UUID
 
 from broker import peer_questions
 from broker.access.changes import audited
@@ -18,6 +17,7 @@ from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.lost_majority import LostMajority
+from broker.node_context import NodeContext
 from broker.peer_questions import (
     BeginGeneration,
     IdentifyBatch,
@@ -30,13 +30,10 @@ from broker.peer_questions import (
     ask,
 )
 from broker.replication.log_comparison import batch_at
-from broker.replication.replica import Replica
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
-from kraft.quorum import MetadataQuorum
 from logstore.partition_log import PartitionLog
 from metadata.answers import OutcomeUnknownAnswer, Refused
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
-from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 
@@ -48,30 +45,28 @@ class Recovery:
 
     def __init__(
         self,
-        quorum: MetadataQuorum,
+        node: NodeContext,
         controller: ActiveController,
         *,
-        broker_id: int,
-        image: Callable[[], Image],
         directories: LogDirectories,
         registration: Callable[[], Registration | None],
-        replica: Callable[[UUID, int], Replica],
         stop_leading: Callable[[], None],
-        new_id: Callable[[], UUID],
-        on_recovered: Callable[[BaseException], None],
     ) -> None:
-        """`registration` is None until the log directories are open. `on_recovered` starts the node again."""
+        """`registration` is None until the log directories are open."""
         self._stop_leading = stop_leading
         self._lost_majority = LostMajority(
-            quorum, node_id=broker_id, list_logs=self._logs_of, new_id=new_id, on_recovered=on_recovered
+            node.quorum,
+            node_id=node.broker_id,
+            list_logs=self._logs_of,
+            new_id=node.machine.new_id,
+            on_recovered=node.fail,
         )
-        self._quorum = quorum
+        self._quorum = node.quorum
         self._controller = controller
-        self._broker_id = broker_id
-        self._image = image
+        self._broker_id = node.broker_id
+        self._node = node
         self._directories = directories
         self._registration = registration
-        self._replica = replica
 
     async def recover(self, *, lost: Sequence[int] | None, dry_run: bool, timeout_s: float) -> RecoveryReport:
         """Let the cluster go on with its older metadata, or without the nodes `lost`, which only a dry run may omit.
@@ -147,14 +142,14 @@ class Recovery:
         return NodeLogs(registration=registration.request(), logs=logs)
 
     def _leader_batch(self, question: IdentifyBatch) -> LeaderBatch:
-        replica = self._replica(question.topic_id, question.partition)
+        replica = self._node.replica(question.topic_id, question.partition)
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
         return LeaderBatch(log_start_offset=replica.log.log_start_offset, batch=batch_at(replica.log, question.offset))
 
     def _earlier_recovery(self, lost: Sequence[int] | None) -> RecoveryReport | None:
         """The report for a command that is repeated after it has recovered the quorum without these nodes."""
-        brokers = self._image().brokers
+        brokers = self._node.image.brokers
         silent = tuple(sorted(one.broker_id for one in brokers.values() if one.mark == "lost"))
         if not lost or set(lost) != set(silent):
             return None
@@ -176,7 +171,7 @@ class Recovery:
             reason = f"nothing was recovered: node {min(living)} is not lost, it answers; leave --lost out"
             raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, reason)
         nodes = await asyncio.gather(*map(self._logs_of, node_ids))
-        plan = plan_recovery(self._image(), nodes)
+        plan = plan_recovery(self._node.image, nodes)
         if not question.dry_run:
             await self._controller.recover(plan)
             logger().warning("cluster recovered from older metadata", nodes=node_ids)

@@ -8,7 +8,6 @@ through a third broker until an attempt succeeds (T3).
 
 import asyncio
 import itertools
-import ssl
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
@@ -27,10 +26,11 @@ from broker.calls.messages import (
     raw,
 )
 from broker.calls.record_links import RecordLinks
-from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from broker.replication.fetchers import replication_endpoint
 from broker.replication.leader_connection import open_connection
+from kraft.background.tasks import Tasks
 from metadata.delta import Delta
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -45,18 +45,17 @@ RELAY_S: Final = 1.0
 class BrokerCalls:
     """Used on the node's loop."""
 
-    def __init__(self, context: HostContext, *, tls: Callable[[], ssl.SSLContext | None]) -> None:
-        self._broker_id = context.broker_id
-        self._broker_epoch = context.broker_epoch
-        self._image = context.image
-        self._tls = tls
+    def __init__(self, node: NodeContext) -> None:
+        self._broker_id = node.broker_id
+        self._node = node
+        self._connecting = node.tasks.child()
         self._buffers = ReceiveBuffers(0)
         self._numbers = itertools.count()
         self._links: dict[int, _Link] = {}
         self._unreachable: set[int] = set()
-        self.incoming = IncomingCalls(self._buffers, context.on_bug)
+        self.incoming = IncomingCalls(self._buffers, node.tasks)
         self.incoming.serve(Relay, self._relay)
-        self.records = RecordLinks(context, self._buffers, partial(self._log_in, mechanism=RECORDS_MECHANISM))
+        self.records = RecordLinks(node, self._buffers, partial(self._log_in, mechanism=RECORDS_MECHANISM))
 
     async def call(self, broker_id: int, call: BrokerCall[Answer], *, timeout_s: float = TIMEOUT_S) -> Answer:
         """Return the broker's answer, or raise its error; NETWORK_EXCEPTION if it can't be reached or is silent.
@@ -85,18 +84,18 @@ class BrokerCalls:
         """Return a third broker that relays calls to one that is in service but unreachable; else None."""
         if broker_id not in self._unreachable:
             return None
-        serving = {broker.broker_id for broker in self._image().brokers.values() if broker.in_service}
+        serving = {broker.broker_id for broker in self._node.image.brokers.values() if broker.in_service}
         return min(serving - self._unreachable - {self._broker_id}, default=None) if broker_id in serving else None
 
     def _request(self, call: BrokerCall[Any]) -> Request:
-        if (epoch := self._broker_epoch()) is None:
+        if (epoch := self._node.broker_epoch) is None:
             raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is starting: try again soon")
         return Request(self._broker_id, epoch, next(self._numbers), type(call).__name__, raw(call))
 
     def _link_to(self, broker_id: int) -> "_Link":
         link = self._links.get(broker_id)
         if link is None or link.is_closed:
-            link = self._links[broker_id] = _Link(broker_id, self._connect, self._buffers)
+            link = self._links[broker_id] = _Link(broker_id, self._connect, self._buffers, self._connecting)
         return link
 
     async def _connect(self, broker_id: int) -> asyncio.Transport:
@@ -109,12 +108,16 @@ class BrokerCalls:
         return transport
 
     async def _log_in(self, broker_id: int, *, mechanism: str) -> asyncio.Transport:
-        image = self._image()
+        image = self._node.image
         broker = image.brokers.get(broker_id)
         if broker is None or (endpoint := replication_endpoint(broker)) is None:
             raise ConnectionRefusedError("it has no listener for other brokers (inter.broker.listener.name)")
         connection = await open_connection(
-            endpoint, client_id=f"broker-{self._broker_id}", leader_id=broker_id, tls=self._tls(), buffers=self._buffers
+            endpoint,
+            client_id=f"broker-{self._broker_id}",
+            leader_id=broker_id,
+            tls=self._node.replication_tls,
+            buffers=self._buffers,
         )
         try:
             await connection.log_in(self._broker_id, image.access.secret)
@@ -135,21 +138,25 @@ class BrokerCalls:
         await self.incoming.close()
         for link in self._links.values():
             link.close("this node stops")
-        await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
+        await self._connecting.close()
 
 
 class _Link:
     """One connection to a broker, from before it is open."""
 
     def __init__(
-        self, broker_id: int, connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]], buffers: ReceiveBuffers
+        self,
+        broker_id: int,
+        connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]],
+        buffers: ReceiveBuffers,
+        tasks: Tasks,
     ) -> None:
         self.is_closed = False
         self._broker_id = broker_id
         self._loop = asyncio.get_running_loop()
         self._connection: CallConnection[Reply] | None = None
         self._waiting: dict[int, tuple[Request, asyncio.Future[Reply | Exception]]] = {}
-        self.connecting = self._loop.create_task(self._open(connect, buffers), name=f"connect to {broker_id}")
+        self._connecting = tasks.start(self._open(connect, buffers), f"connect to {broker_id}")
 
     async def _open(
         self, connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]], buffers: ReceiveBuffers
@@ -189,7 +196,7 @@ class _Link:
 
     def close(self, reason: str) -> None:
         self.is_closed = True
-        self.connecting.cancel()
+        self._connecting.cancel()
         if self._connection is not None:
             self._connection.close()
         kind = RefusedError if self._connection is None else OutcomeUnknownError

@@ -5,25 +5,24 @@ earlier connection is refused: a marker that was sent twice must not end the pro
 """
 
 import asyncio
-from collections.abc import Callable
 
 from broker.calls.connection import CallConnection
 from broker.calls.handlers import CallHandlers
 from broker.calls.messages import Reply, Request, failure_of, raw
 from broker.errors import OutcomeUnknownError
+from kraft.background.tasks import Tasks
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
 
 class IncomingCalls(CallHandlers):
-    def __init__(self, buffers: ReceiveBuffers, on_bug: Callable[[BaseException], None]) -> None:
+    def __init__(self, buffers: ReceiveBuffers, tasks: Tasks) -> None:
         super().__init__()
         self._buffers = buffers
-        self._on_bug = on_bug
         self._latest: dict[int, tuple[int, int]] = {}
         """By broker: the broker epoch and number of its last call."""
         self._connections: dict[CallConnection[Request], None] = {}
-        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._tasks = tasks.child()
 
     def accept(self, transport: asyncio.Transport) -> None:
         """Take over the connection of a broker that has logged in."""
@@ -33,9 +32,7 @@ class IncomingCalls(CallHandlers):
         self._connections[connection] = None
 
     def _on_request(self, connection: CallConnection[Request], request: Request) -> None:
-        task = asyncio.get_running_loop().create_task(self._answer(connection, request), name=request.name)
-        self._tasks[task] = None
-        task.add_done_callback(self._on_answered)
+        self._tasks.start(self._answer(connection, request), request.name)
 
     def _is_overtaken(self, request: Request) -> bool:
         return (request.broker_epoch, request.number) < self._latest.get(request.broker_id, (-1, -1))
@@ -58,14 +55,7 @@ class IncomingCalls(CallHandlers):
             raise RefusedError(ErrorCode.NETWORK_EXCEPTION, reason)
         self._latest[request.broker_id] = request.broker_epoch, request.number
 
-    def _on_answered(self, task: asyncio.Task[None]) -> None:
-        del self._tasks[task]
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._on_bug(error)
-
     async def close(self) -> None:
         for connection in list(self._connections):
             connection.close()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()

@@ -4,28 +4,31 @@ The calls have no order among each other: a caller that needs one waits for each
 """
 
 import asyncio
-from collections.abc import Callable
-from functools import partial
+from typing import TYPE_CHECKING
 
 from broker.calls.handlers import CallHandlers
 from broker.calls.messages import CANCEL, Request, failure_of
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
+from kraft.background.tasks import Tasks
 from wire.errors import RefusedError
 from wire.frames import ReceiveBuffers
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 Connection = RecordConnection[Request]
 
 
 class IncomingRecordCalls(CallHandlers):
-    def __init__(self, buffers: ReceiveBuffers, on_bug: Callable[[BaseException], None]) -> None:
+    def __init__(self, buffers: ReceiveBuffers, tasks: Tasks) -> None:
         super().__init__()
         self.on_backlog_change: Callable[[int], None] = lambda _: None
         """Gets each change in the bytes of replies that callers have not read."""
         self._buffers = buffers
-        self._on_bug = on_bug
+        self._tasks = tasks.child()
         self._connections: dict[Connection, None] = {}
-        self._tasks: dict[tuple[Connection, int], asyncio.Task[None]] = {}
+        self._calls: dict[tuple[Connection, int], asyncio.Task[None]] = {}
 
     def accept(self, transport: asyncio.Transport) -> None:
         """Take over the connection of a broker that has logged in."""
@@ -42,10 +45,10 @@ class IncomingRecordCalls(CallHandlers):
     def _on_request(self, connection: Connection, request: Request) -> None:
         key = connection, request.number
         if request.name != CANCEL:
-            task = self._tasks[key] = asyncio.get_running_loop().create_task(self._answer(connection, request))
-            task.add_done_callback(partial(self._on_answered, key))
-        elif key in self._tasks:
-            self._tasks[key].cancel()
+            task = self._calls[key] = self._tasks.start(self._answer(connection, request), request.name)
+            task.add_done_callback(lambda _: self._calls.pop(key, None))
+        elif key in self._calls:
+            self._calls[key].cancel()
 
     async def _answer(self, connection: Connection, request: Request) -> None:
         try:
@@ -53,26 +56,18 @@ class IncomingRecordCalls(CallHandlers):
         except (RefusedError, OutcomeUnknownError) as error:
             connection.queue((request.number, None, failure_of(error)))
 
-    def _on_answered(self, key: tuple[Connection, int], task: asyncio.Task[None]) -> None:
-        self._tasks.pop(key, None)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._on_bug(error)
-
     def _on_lost(self, lost: Connection) -> None:
         del self._connections[lost]
-        for (connection, _), task in self._tasks.items():
+        for (connection, _), task in self._calls.items():
             if connection is lost:
                 task.cancel()
 
     async def drain(self, timeout_s: float) -> None:
         """Give the calls in progress so long to be answered."""
-        if self._tasks:
-            await asyncio.wait(self._tasks.values(), timeout=timeout_s)
+        await self._tasks.wait(timeout_s)
 
     async def close(self) -> None:
         for connection in list(self._connections):
             connection.flush()
             connection.close()
-        for task in self._tasks.values():
-            task.cancel()
-        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        await self._tasks.close()

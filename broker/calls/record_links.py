@@ -13,8 +13,9 @@ from typing import Any, Final
 from broker.calls.incoming_records import IncomingRecordCalls
 from broker.calls.messages import CANCEL, Answer, BrokerCall, Reply, answer_in
 from broker.calls.record_connection import RecordConnection
-from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
+from kraft.background.tasks import Tasks
 from metadata.image import OPERATIONS_METADATA_VERSION, Broker
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
@@ -36,9 +37,10 @@ class NoLinkError(RefusedError):
 class RecordLinks:
     """Used on the node's loop. A link is opened for its first call."""
 
-    def __init__(self, context: HostContext, buffers: ReceiveBuffers, connect: Connect) -> None:
-        self.incoming = IncomingRecordCalls(buffers, context.on_bug)
-        self._broker_id = context.broker_id
+    def __init__(self, node: NodeContext, buffers: ReceiveBuffers, connect: Connect) -> None:
+        self.incoming = IncomingRecordCalls(buffers, node.tasks)
+        self._connecting = node.tasks.child()
+        self._broker_id = node.broker_id
         self._buffers = buffers
         self._connect = connect
         self._links: dict[int, _Link] = {}
@@ -62,20 +64,23 @@ class RecordLinks:
             raise NoLinkError(broker.broker_id, "its release takes no records from other brokers")
         if (earlier := self._links.get(broker.broker_id)) is not None:
             earlier.close("it has started again")
-        link = self._links[broker.broker_id] = _Link(self._broker_id, broker, self._connect, self._buffers)
+        link = self._links[broker.broker_id] = _Link(
+            self._broker_id, broker, self._connect, self._buffers, self._connecting
+        )
         return link
 
     async def close(self) -> None:
         await self.incoming.close()
         for link in self._links.values():
             link.close("this node stops")
-        await asyncio.gather(*(link.connecting for link in self._links.values()), return_exceptions=True)
+        await self._connecting.close()
 
 
 class _Link:
     """The link to one process of a broker, over one connection at a time."""
 
-    def __init__(self, own_id: int, broker: Broker, connect: Connect, buffers: ReceiveBuffers) -> None:
+    def __init__(self, own_id: int, broker: Broker, connect: Connect, buffers: ReceiveBuffers, tasks: Tasks) -> None:
+        self._tasks = tasks
         self.broker_epoch = broker.epoch
         self._own_id = own_id
         self._broker_id = broker.broker_id
@@ -91,7 +96,7 @@ class _Link:
         """Why the last attempt to connect failed; empty if it did not."""
         self._reconnect_at_s = 0.0
         self._is_closed = False
-        self.connecting = self._loop.create_task(self._open())
+        self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
 
     async def _open(self) -> None:
         try:
@@ -143,10 +148,10 @@ class _Link:
     async def _connected(self) -> None:
         """Wait for an attempt to connect, unless the last one failed; later attempts run without a waiting caller."""
         is_due = not self._failure or self._loop.time() >= self._reconnect_at_s
-        if is_due and self.connecting.done() and not self._is_closed:
-            self.connecting = self._loop.create_task(self._open())
+        if is_due and self._connecting.done() and not self._is_closed:
+            self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
         if not self._failure:
-            await asyncio.wait((self.connecting,))
+            await asyncio.wait((self._connecting,))
         if self._connection is None:
             raise NoLinkError(self._broker_id, self._failure or "the connection was lost")
 
@@ -178,7 +183,7 @@ class _Link:
 
     def close(self, reason: str) -> None:
         self._is_closed = True
-        self.connecting.cancel()
+        self._connecting.cancel()
         if self._connection is not None:
             self._connection.close()
         self._end_calls(reason)

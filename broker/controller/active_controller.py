@@ -6,18 +6,15 @@ committed image and carry preconditions, so one made after an unnoticed loss of 
 """
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
-from uuid import UUID
 
 from msgspec import structs
 
-from broker.clock import Clock
 from broker.controller.cluster_keeping import ClusterKeeping
 from broker.event_log import logger
-from broker.metrics import BrokerCounts
+from broker.node_context import NodeContext
+from kraft.background.backoff import wait_for_event
 from kraft.errors import NotLeader, OutcomeUnknown
-from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, PartitionsChanged, Refused
@@ -56,42 +53,28 @@ BROKER_REQUESTS: Final = (
 class ActiveController:
     """Runs on every node; active only on the quorum's leader."""
 
-    def __init__(
-        self,
-        quorum: MetadataQuorum,
-        controller: Controller,
-        *,
-        node_id: int,
-        image: Callable[[], Image],
-        clock: Clock,
-        new_id: Callable[[], UUID],
-        on_bug: Callable[[BaseException], None],
-        counts: BrokerCounts,
-    ) -> None:
-        self._quorum = quorum
+    def __init__(self, node: NodeContext, controller: Controller) -> None:
+        self._node = node
+        self._quorum = quorum = node.quorum
         self._controller = controller
-        self._node_id = node_id
-        self._image = image
-        self._clock = clock
-        self._new_id = new_id
-        self._on_bug = on_bug
-        self._counts = counts
+        self._node_id = node.broker_id
+        self._clock = node.clock
+        self._new_id = node.machine.new_id
         self._log = logger()
         self._active_term: int | None = None
         self._is_recovering = False
         self._leader_id: int | None = None
         self._ended_leader: tuple[int, int] | None = None  # the previous leader, and its last contact in monotonic ms
         self._soon = asyncio.Event()
-        self._proposing: set[asyncio.Task[None]] = set()
         self._keeping_task: asyncio.Task[None] | None = None
         self._keeping = ClusterKeeping(
             quorum,
             controller,
-            image=image,
+            image=lambda: node.image,
             active_term=lambda: self._active_term if self.is_active else None,
             propose=lambda command: self._propose(Proposal(command=command), timeout_s=PROPOSAL_TIMEOUT_S),
-            clock=clock,
-            new_id=new_id,
+            clock=self._clock,
+            new_id=self._new_id,
         )
         controller.voters_count = lambda: len(quorum.status().voters)
         quorum.on_role_change(self._on_role_change)
@@ -136,7 +119,7 @@ class ActiveController:
             if isinstance(decision, Proposal):
                 return await self._propose(decision, timeout_s=timeout_s)
         except RefusedError as refused:
-            return Refused.of(refused, index=self._image().applied_index)
+            return Refused.of(refused, index=self._node.image.applied_index)
         except NotLeader:
             return self._not_controller()
         return decision
@@ -146,7 +129,7 @@ class ActiveController:
 
         This node may have been deposed without knowing, and must not stop the cluster because of its own old image.
         """
-        if self._controller.would_hold(self._image(), request, now_ms=int(self._clock.monotonic_ms())):
+        if self._controller.would_hold(self._node.image, request, now_ms=int(self._clock.monotonic_ms())):
             await self._quorum.barrier(timeout_s=timeout_s)
 
     def check_held(self) -> None:
@@ -180,12 +163,12 @@ class ActiveController:
         except RefusedError as refused:
             return codec.encode_answer(Refused.of(refused, index=0))
         answer = await self.handle(envelope, REMOTE_REQUEST_TIMEOUT_S)
-        return codec.encode_answer(readable_answer(answer, version_of(self._image(), node_id)))
+        return codec.encode_answer(readable_answer(answer, version_of(self._node.image, node_id)))
 
     def _decide(
         self, request: DecidedRequest | RegistrationRequest | Heartbeat, command_id: CommandId | None
     ) -> Proposal | AdminAnswer:
-        image, now_ms = self._image(), int(self._clock.monotonic_ms())
+        image, now_ms = self._node.image, int(self._clock.monotonic_ms())
         if isinstance(request, Heartbeat):
             self._soon.set()
             answer = self._controller.on_heartbeat(image, request, now_ms=now_ms)
@@ -201,16 +184,16 @@ class ActiveController:
         began_ms = self._clock.monotonic_ms()
         answer = await self._quorum.propose(codec.encode_proposal(proposal), timeout_s=timeout_s)
         assert isinstance(answer, AdminAnswer), answer
-        self._counts.metadata_commits.add((self._clock.monotonic_ms() - began_ms) / 1000)
+        self._node.counts.metadata_commits.add((self._clock.monotonic_ms() - began_ms) / 1000)
         if isinstance(proposal.command, ChangePartitions) and isinstance(answer, PartitionsChanged):
-            self._counts.unclean_elections += _unclean_elections(proposal.command, answer)
+            self._node.counts.unclean_elections += _unclean_elections(proposal.command, answer)
         return answer
 
     async def _become_active(self) -> None:
         term = self._quorum.term
         try:
             await self._quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
-            if self._image().timelines:  # S22: before any other command of this term
+            if self._node.image.timelines:  # S22: before any other command of this term
                 begin = Proposal(command=BeginTimeline(timeline_id=self._new_id()))
                 await self._propose(begin, timeout_s=PROPOSAL_TIMEOUT_S)
         except (NotLeader, OutcomeUnknown, RefusedError):
@@ -218,26 +201,18 @@ class ActiveController:
         if self._quorum.term != term:
             return
         ended = dict([self._ended_leader] if self._ended_leader is not None else ())
-        self._controller.activate(self._image(), int(self._clock.monotonic_ms()), ended)
+        self._controller.activate(self._node.image, int(self._clock.monotonic_ms()), ended)
         self._active_term = term
         self._log.info("became active controller", term=term)
         self._stop_keeping()
-        self._keeping_task = asyncio.get_running_loop().create_task(self._keeping.keep(), name="keeping")
-        self._keeping_task.add_done_callback(self._on_proposal_done)
+        self._keeping_task = self._node.tasks.start(self._keeping.keep(), "keeping")
 
     def _tick(self) -> None:
-        image, now_ms = self._image(), int(self._clock.monotonic_ms())
+        image, now_ms = self._node.image, int(self._clock.monotonic_ms())
         upgrade = self._controller.upgrade_new_cluster(image, now_ms, self._new_id)
         proposals = self._controller.tick(image, now_ms)
         for proposal in proposals if upgrade is None else [upgrade, *proposals]:
-            task = asyncio.get_running_loop().create_task(self._propose_and_log(proposal))
-            self._proposing.add(task)
-            task.add_done_callback(self._on_proposal_done)
-
-    def _on_proposal_done(self, task: asyncio.Task[None]) -> None:
-        self._proposing.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._on_bug(error)
+            self._node.tasks.start(self._propose_and_log(proposal), "proposal")
 
     async def _propose_and_log(self, proposal: Proposal) -> None:
         """Propose a decision of `tick`, which repeats it later if this fails."""
@@ -259,14 +234,9 @@ class ActiveController:
         return NotControllerAnswer(index=0, leader_id=-1 if leader_id is None else leader_id)
 
     async def _wait(self) -> None:
-        is_alone = self.is_active and self._image().brokers.keys() == {self._node_id}
+        is_alone = self.is_active and self._node.image.brokers.keys() == {self._node_id}
         pause_s = ALONE_TICK_S if is_alone else TICK_S
-        try:
-            async with asyncio.timeout(pause_s if self._quorum.is_leader else None):
-                await self._soon.wait()
-        except TimeoutError:
-            return
-        self._soon.clear()
+        await wait_for_event(self._soon, pause_s if self._quorum.is_leader else None)
 
     def _note_ended_leader(self, change: RoleChange) -> None:
         """Remember the previous leader of the quorum, and when this node last had contact with it.

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from kraft.errors import OutcomeUnknown, PeerUnavailable
-from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata import codec
 from metadata.answers import AdminAnswer, NotControllerAnswer, OutcomeUnknownAnswer, PartitionsChanged, Refused
-from metadata.image import CommandId, Image
+from metadata.image import CommandId
 from metadata.requests import AdminRequest, Envelope, RegistrationRequest
 from metadata.versions import check_controller
 from wire.errors import ErrorCode, RefusedError
@@ -34,12 +34,10 @@ HandleHere = Callable[[Envelope, float], Awaitable[AdminAnswer]]
 class ControllerLink:
     """Sends requests to this node's controller, or to another node's over the peer link."""
 
-    def __init__(
-        self, quorum: MetadataQuorum, *, broker_id: int, image: Callable[[], Image], handle_here: HandleHere
-    ) -> None:
-        self._quorum = quorum
-        self._broker_id = broker_id
-        self._image = image
+    def __init__(self, node: NodeContext, handle_here: HandleHere) -> None:
+        self._node = node
+        self._quorum = quorum = node.quorum
+        self._broker_id = node.broker_id
         self._handle_here = handle_here
         self._leadership_moved = asyncio.Event()
         quorum.on_role_change(self._on_role_change)
@@ -90,7 +88,7 @@ class ControllerLink:
             return None
         if leader_id == self._broker_id:
             return await self._handle_here(envelope, timeout_s)
-        check_controller(self._image(), envelope.request, leader_id)
+        check_controller(self._node.image, envelope.request, leader_id)
         asking = asyncio.ensure_future(
             self._quorum.request(leader_id, codec.encode_request(envelope), timeout_s=min(timeout_s, ATTEMPT_S_MAX))
         )

@@ -16,18 +16,16 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from broker.controller.heartbeats import Heartbeats
+    from broker.node_context import NodeContext
     from broker.replication.fetchers import Fetchers
     from broker.replication.replica_context import LeadingReplica
-    from metadata.image import Image
 
 
 class DamageReports:
     """Used on the node's loop."""
 
-    def __init__(
-        self, image: Callable[[], Image], fetchers: Fetchers, heartbeats: Callable[[], Heartbeats | None]
-    ) -> None:
-        self._image = image
+    def __init__(self, node: NodeContext, fetchers: Fetchers, heartbeats: Callable[[], Heartbeats | None]) -> None:
+        self._node = node
         self._fetchers = fetchers
         self._heartbeats = heartbeats
         self._reported: dict[tuple[UUID, int], int] = {}
@@ -35,7 +33,7 @@ class DamageReports:
 
     def report(self, replica: LeadingReplica) -> bool:
         """Report a damaged replica; returns whether the controller has processed it, and no longer counts on it."""
-        heartbeats, state = self._heartbeats(), self._image().partition(*replica.key)
+        heartbeats, state = self._heartbeats(), self._node.image.partition(*replica.key)
         if heartbeats is None or state is None or len(state.replicas) == 1:
             return False
         generation = replica.log.generation  # changes when the log starts again

@@ -15,8 +15,8 @@ from broker.controller.controller_session import ControllerSession
 from broker.controller.registration import Registration
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from kraft.errors import OutcomeUnknown
-from kraft.quorum import MetadataQuorum
 from kraft.status import RoleChange
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
@@ -40,14 +40,12 @@ class Heartbeats:
 
     def __init__(
         self,
+        node: NodeContext,
         link: ControllerLink,
-        quorum: MetadataQuorum,
         registration: Registration,
         *,
         session: ControllerSession,
         report: Callable[[], BrokerReport],
-        interval_ms: int,
-        image: Callable[[], Image],
         missing_replicas: Callable[[], Replicas],
         has_no_disk: Callable[[], bool],
         on_registered: Callable[[int], None],
@@ -62,12 +60,12 @@ class Heartbeats:
         with replicas on which the controller no longer counts, `on_silence` repeatedly while `session` is expired.
         """
         self._link = link
-        self._quorum = quorum
+        self._quorum = quorum = node.quorum
         self._registration = registration
         self._session = session
         self._report = report
-        self._interval_s = interval_ms / 1000
-        self._image = image
+        self._interval_s = node.config.broker_heartbeat_interval_ms / 1000
+        self._node = node
         self._missing_replicas = missing_replicas
         self._has_no_disk = has_no_disk
         self._on_registered = on_registered
@@ -153,7 +151,7 @@ class Heartbeats:
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
         await self._report_losses(mine.epoch)
-        proofs.on_registered(mine.epoch, self._image())
+        proofs.on_registered(mine.epoch, self._node.image)
         self.broker_epoch = mine.epoch
         self._log.info("registered", broker_epoch=mine.epoch)
         self._on_registered(mine.epoch)

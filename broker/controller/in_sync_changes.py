@@ -9,15 +9,16 @@ them.
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol
+from typing import Final
 from uuid import UUID
 
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.replication.leader import FOLLOWER_GONE_MS
 from broker.replication.replica_context import LeadingReplica
-from metadata.answers import AdminAnswer, PartitionsChanged
-from metadata.requests import AdminRequest, AlterPartitionRequest, InSyncReplicasChange
+from metadata.answers import PartitionsChanged
+from metadata.requests import AlterPartitionRequest, InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
 
 CHANGES_PER_REQUEST: Final = 1_000
@@ -28,28 +29,13 @@ PAUSE_S: Final = 0.05
 Key = tuple[UUID, int]
 
 
-class AskController(Protocol):
-    async def __call__(self, request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
-        """Return the answer once it is applied here; raises RefusedError (nothing changed) or OutcomeUnknownError."""
-
-
 class InSyncReplicasChanges:
     """Sends the changes that leaders want to the controller, in batches."""
 
-    def __init__(
-        self,
-        ask: AskController,
-        *,
-        broker_id: int,
-        broker_epoch: Callable[[], int | None],
-        led: Callable[[], Iterable[LeadingReplica]],
-        check_interval_s: float,
-    ) -> None:
-        self._ask = ask
-        self._broker_id = broker_id
-        self._broker_epoch = broker_epoch
+    def __init__(self, node: NodeContext, led: Callable[[], Iterable[LeadingReplica]]) -> None:
+        self._node = node
         self._led = led
-        self._check_interval_s = check_interval_s
+        self._check_interval_s = node.config.replica_lag_time_max_ms / 2000
         self._due: dict[Key, LeadingReplica] = {}
         self._soon = asyncio.Event()
         self._log = logger()
@@ -81,7 +67,7 @@ class InSyncReplicasChanges:
         """Request the due changes; returns whether to pause and repeat some."""
         due, self._due = self._due, {}
         self._soon.clear()
-        broker_epoch = self._broker_epoch()
+        broker_epoch = self._node.broker_epoch
         if broker_epoch is None:
             return False
         wanted: dict[Key, tuple[LeadingReplica, InSyncReplicasChange]] = {}
@@ -95,12 +81,12 @@ class InSyncReplicasChanges:
 
     async def _request(self, wanted: dict[Key, tuple[LeadingReplica, InSyncReplicasChange]], broker_epoch: int) -> bool:
         request = AlterPartitionRequest(
-            broker_id=self._broker_id,
+            broker_id=self._node.broker_id,
             broker_epoch=broker_epoch,
             changes=tuple(change for _, change in wanted.values()),
         )
         try:
-            answer = await self._ask(request, timeout_s=REQUEST_TIMEOUT_S)
+            answer = await self._node.admin(request, timeout_s=REQUEST_TIMEOUT_S)
         except RefusedError as refused:
             for replica, change in wanted.values():
                 self._on_refusal(replica, change, refused.code, refused.message)

@@ -7,14 +7,13 @@ COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
 """
 
 import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
+from typing import Final
 
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from broker.producer import EPOCH_MAX, Producer
-from metadata.answers import AdminAnswer, ProducerIdsAllocated
-from metadata.requests import AdminRequest, AllocateProducerIdsRequest
+from metadata.answers import ProducerIdsAllocated
+from metadata.requests import AllocateProducerIdsRequest
 from wire.errors import ErrorCode, RefusedError
 
 PREFETCH_AT: Final = 100
@@ -22,28 +21,11 @@ PREFETCH_AT: Final = 100
 TIMEOUT_S: Final = 10.0
 
 
-class Admin(Protocol):
-    """`Node.admin`."""
-
-    def __call__(self, request: AdminRequest, *, timeout_s: float) -> Awaitable[AdminAnswer]: ...
-
-
 class ProducerIds:
     """Used on the node's loop."""
 
-    def __init__(
-        self,
-        admin: Admin,
-        *,
-        broker_id: int,
-        broker_epoch: Callable[[], int | None],
-        next_producer_id: Callable[[], int],
-    ) -> None:
-        """`next_producer_id`: the first id that is in no block yet, as far as this node knows."""
-        self._admin = admin
-        self._broker_id = broker_id
-        self._broker_epoch = broker_epoch
-        self._next_producer_id = next_producer_id
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
         self._blocks: list[range] = []
         self._asking: asyncio.Task[None] | None = None
 
@@ -82,16 +64,9 @@ class ProducerIds:
                 ErrorCode.INVALID_REQUEST,
                 f"producer_id {producer_id} and producer_epoch {epoch} belong together: give both, or -1 for both",
             )
-        if producer_id < 0 or epoch >= EPOCH_MAX - 1 or producer_id >= self._next_producer_id():
+        if producer_id < 0 or epoch >= EPOCH_MAX - 1 or producer_id >= self._node.image.next_producer_id:
             return await self.allocate(timeout_s=timeout_s)
         return Producer(producer_id, epoch + 1)
-
-    async def close(self) -> None:
-        """Cancel the request in flight."""
-        if self._asking is not None:
-            self._asking.cancel()
-            with contextlib.suppress(asyncio.CancelledError, RefusedError):
-                await self._asking
 
     def _take(self) -> int:
         block = self._blocks[0]
@@ -104,26 +79,25 @@ class ProducerIds:
     def _fetch_soon(self) -> asyncio.Task[None]:
         """The request in flight, started if there is none."""
         if self._asking is None:
-            self._asking = asyncio.get_running_loop().create_task(self._fetch_block(), name="producer ids")
+            # Waiting callers get a refusal. A prefetch has no caller, and the next allocation repeats it.
+            self._asking = self._node.tasks.start(self._fetch_block(), "producer ids", may_raise=(RefusedError,))
             self._asking.add_done_callback(self._on_fetched)
         return self._asking
 
-    def _on_fetched(self, task: asyncio.Task[None]) -> None:
+    def _on_fetched(self, _: asyncio.Task[None]) -> None:
         self._asking = None
-        if not task.cancelled():
-            task.exception()  # callers get it; a prefetch is repeated
 
     async def _fetch_block(self) -> None:
         """Take a block of ids from the quorum.
 
         A lost answer wastes the block, which is harmless: there are 2^63 ids.
         """
-        broker_epoch = self._broker_epoch()
+        broker_epoch = self._node.broker_epoch
         if broker_epoch is None:
-            raise _try_again_error(f"node {self._broker_id} is starting")
-        asked = AllocateProducerIdsRequest(broker_id=self._broker_id, broker_epoch=broker_epoch)
+            raise _try_again_error(f"node {self._node.broker_id} is starting")
+        asked = AllocateProducerIdsRequest(broker_id=self._node.broker_id, broker_epoch=broker_epoch)
         try:
-            answer = await self._admin(asked, timeout_s=TIMEOUT_S)
+            answer = await self._node.admin(asked, timeout_s=TIMEOUT_S)
         except (OutcomeUnknownError, RefusedError) as error:
             raise _try_again_error(error.message) from error
         assert isinstance(answer, ProducerIdsAllocated), answer

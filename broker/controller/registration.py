@@ -4,17 +4,16 @@ If a process gets a new verdict after it has served clients, the metadata was re
 process has in memory may be wrong. So the node starts again (`OtherHistoryError`).
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from msgspec import structs
 
 from broker.controller.controller_link import ControllerLink
 from broker.disks.log_directories import LogDirectories
+from broker.node_context import NodeContext
 from kraft.errors import OtherHistoryError
-from kraft.quorum import MetadataQuorum
 from metadata.answers import DirectoriesJudged, RegistrationAnswer
-from metadata.image import Broker, Image
+from metadata.image import Broker
 from metadata.requests import RegistrationRequest
 from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
@@ -26,13 +25,7 @@ class Registration:
     """The registration of one process."""
 
     def __init__(
-        self,
-        request: RegistrationRequest,
-        *,
-        link: ControllerLink,
-        quorum: MetadataQuorum,
-        directories: LogDirectories,
-        image: Callable[[], Image],
+        self, node: NodeContext, request: RegistrationRequest, link: ControllerLink, directories: LogDirectories
     ) -> None:
         """`request` has the facts that do not change while the process runs."""
         self.broker_id = request.broker_id
@@ -41,9 +34,9 @@ class Registration:
         """Why the controller does not register this broker, if an operator must act."""
         self._request = request
         self._link = link
-        self._quorum = quorum
+        self._quorum = node.quorum
         self._directories = directories
-        self._image = image
+        self._node = node
 
     def request(self) -> RegistrationRequest:
         """The request as of now."""
@@ -68,7 +61,7 @@ class Registration:
             raise
         self.refusal = None
         await self._quorum.wait_applied(answer.index, timeout_s=TIMEOUT_S)
-        mine = self._image().brokers.get(self.broker_id)
+        mine = self._node.image.brokers.get(self.broker_id)
         if mine is None or (mine.epoch, mine.incarnation_id) != (answer.broker_epoch, self._request.incarnation_id):
             raise RefusedError(ErrorCode.STALE_BROKER_EPOCH, "this node's metadata lacks its new registration")
         return mine

@@ -9,16 +9,14 @@ Invariant: a shard answers only in its leader epoch (S7), and after it has read 
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, Generic, TypeVar
-from uuid import UUID
 
-from broker.controller.producer_ids import Admin
-from broker.coordination.shard import LogEvents, Shard, ShardContext, not_coordinator
+from broker.coordination.shard import LogEvents, Shard, not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from metadata.delta import Delta
 from metadata.image import Broker, Image, Topic
@@ -43,22 +41,6 @@ def key_hash(key: str) -> int:
     return 0 if signed == -(1 << 31) else abs(signed)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostContext:
-    """What coordinators need of their node."""
-
-    broker_id: int
-    broker_epoch: Callable[[], int | None]
-    image: Callable[[], Image]
-    presumed_leader: Callable[[Image, Topic, int], Broker | None]
-    replica: Callable[[UUID, int], Replica]
-    wait_until_idle: Callable[[], Awaitable[None]]
-    """Returns when this broker's replicas have the roles of the latest image."""
-    admin: Admin
-    on_bug: Callable[[BaseException], None]
-    shards: ShardContext
-
-
 def internal_topic(name: str, *, partitions: int, replicas: int, configs: Mapping[str, object]) -> CreateTopicRequest:
     """The request that creates a coordinator's topic."""
     usual = {"cleanup.policy": "compact", "compression.type": "producer", "max.message.bytes": MAX_MESSAGE_BYTES}
@@ -74,16 +56,17 @@ def internal_topic(name: str, *, partitions: int, replicas: int, configs: Mappin
 class CoordinatorHost(ABC, Generic[ShardType]):
     """Used on the node's loop."""
 
-    def __init__(self, context: HostContext, topic: CreateTopicRequest, events: LogEvents) -> None:
-        self._context = context
-        self._image = context.image
-        self._loop = context.shards.loop
+    def __init__(self, node: NodeContext, topic: CreateTopicRequest, events: LogEvents) -> None:
+        self._node = node
         self._topic = topic
         self._events = events
         self._shards: dict[int, ShardType] = {}
         self._due: set[int] = set()
         self._not_served: set[int] = set()
-        self._loads: set[asyncio.Task[None]] = set()
+        self._tasks = node.tasks.child()
+        self._loading = asyncio.Lock()
+        """Held by the shard that reads its log: fifty reading together would block the loop for fifty slices. Each kind
+        of coordinator has its own lock, so that transactions do not wait while groups are loaded."""
         self._working: asyncio.Task[None] | None = None
         self._creating: asyncio.Task[None] | None = None
         self._is_closing = False
@@ -104,41 +87,39 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     def partition_of(self, key: str) -> int | None:
         """The key's partition of the topic; None without the topic."""
-        topic = self._topic_in(self._image())
+        topic = self._topic_in(self._node.image)
         return None if topic is None else key_hash(key) % len(topic.partitions)
 
     def coordinator_of(self, key: str) -> Broker:
         """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE)."""
-        image = self._image()
+        image = self._node.image
         topic = self._topic_in(image)
         if topic is None:
             raise _not_available_error(f"there is no topic {self._topic.name} yet")
-        broker = self._context.presumed_leader(image, topic, key_hash(key) % len(topic.partitions))
+        broker = self._node.presumed_leader(image, topic, key_hash(key) % len(topic.partitions))
         if broker is None:
             raise _not_available_error(f"its partition of {self._topic.name} has no leader now")
         return broker
 
     @property
     def has_topic(self) -> bool:
-        return self._topic_in(self._image()) is not None
+        return self._topic_in(self._node.image) is not None
 
     async def make_topic(self) -> None:
         """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason unless the image has it."""
         if self._creating is None:
-            self._creating = self._loop.create_task(self._create(), name=f"create {self._topic.name}")
+            self._creating = self._tasks.start(self._create(), f"create {self._topic.name}", may_raise=(RefusedError,))
             self._creating.add_done_callback(self._on_created)
         await asyncio.shield(self._creating)
         if not self.has_topic:  # another broker has created it, and this broker's image is behind
             raise _not_available_error(f"{self._topic.name} is being made")
 
-    def _on_created(self, task: asyncio.Task[None]) -> None:
+    def _on_created(self, _: asyncio.Task[None]) -> None:
         self._creating = None
-        if not task.cancelled():
-            task.exception()  # the callers get it
 
     async def _create(self) -> None:
         try:
-            await self._context.admin(self._topic, timeout_s=CREATE_TIMEOUT_S)
+            await self._node.admin(self._topic, timeout_s=CREATE_TIMEOUT_S)
         except RefusedError as refused:
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise _not_available_error(f"{self._topic.name} cannot be made yet: {refused.message}") from refused
@@ -204,20 +185,17 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     async def close(self) -> None:
         """Resign and cancel all tasks."""
         self.resign()
-        tasks = [task for task in (self._working, self._creating, *self._loads) if task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._tasks.close()
 
     def _leads_by_image(self, partition: int) -> bool:
-        image = self._image()
+        image = self._node.image
         topic = self._topic_in(image)
         if topic is None or partition >= len(topic.partitions):
             return False
         leader = image.leader_of(topic, partition)
-        if leader is None or leader.broker_id != self._context.broker_id:
+        if leader is None or leader.broker_id != self._node.broker_id:
             return False
-        return leader.epoch == self._context.broker_epoch()
+        return leader.epoch == self._node.broker_epoch
 
     def _resign(self, partition: int) -> None:
         self._shards.pop(partition).resign()
@@ -225,28 +203,26 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     def _check_soon(self, partitions: set[int]) -> None:
         self._due |= partitions
         if self._due and self._working is None:
-            self._working = self._loop.create_task(self._work(), name=f"lead {self._topic.name}")
+            self._working = self._tasks.start(self._work(), f"lead {self._topic.name}")
             self._working.add_done_callback(self._on_work_done)
 
     async def _work(self) -> None:
-        await self._context.wait_until_idle()
+        await self._node.wait_for_roles()
         while self._due:
             self._start_shard(self._due.pop())
 
     def _on_work_done(self, task: asyncio.Task[None]) -> None:
         self._working = None
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._context.on_bug(error)
-        elif not task.cancelled():
+        if not task.cancelled() and task.exception() is None:
             self._check_soon(set())
 
     def _start_shard(self, partition: int) -> None:
         """Start a shard for a partition that this broker leads in a new epoch."""
-        topic = self._topic_in(self._image())
+        topic = self._topic_in(self._node.image)
         if topic is None or self._is_closing or not self._leads_by_image(partition):
             return
         try:
-            replica = self._context.replica(topic.topic_id, partition)
+            replica = self._node.replica(topic.topic_id, partition)
         except RefusedError as refused:
             if partition not in self._not_served:
                 self._not_served.add(partition)
@@ -259,21 +235,17 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         if shard is not None:
             self._resign(partition)
         shard = self._shards[partition] = self._new_shard(replica)
-        task = self._loop.create_task(self._load(shard), name=f"load {replica.name}")
-        self._loads.add(task)
-        task.add_done_callback(self._loads.discard)
+        self._tasks.start(self._load(shard), f"load {replica.name}")
 
     async def _load(self, shard: ShardType) -> None:
-        began_s = self._loop.time()
+        began_s = self._node.loop.time()
         try:
-            await shard.load()
+            await shard.load(self._loading)
         except (RefusedError, OutcomeUnknownError) as error:
             self._log.warning(self._events.failed_loading, log=shard.replica.name, reason=error.message)
             shard.resign()
-        except Exception as error:  # noqa: BLE001 - a log that can't be read is a bug, which stops the node
-            self._context.on_bug(error)
         if shard.is_loaded:
-            self._on_loaded(shard, round(self._loop.time() - began_s, 3))
+            self._on_loaded(shard, round(self._node.loop.time() - began_s, 3))
 
 
 def _not_available_error(reason: str) -> RefusedError:

@@ -14,14 +14,13 @@ import itertools
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from broker.async_purgatory import AsyncPurgatory
-from broker.clock import Clock
 from broker.coordination.effects import Call, Effects, Now, Write
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome, Waiter
@@ -41,17 +40,6 @@ LATE_WAIT_MS: Final = 600_000
 
 _NOT_COORDINATOR: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR})
 _PASSED_ON: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_PRODUCER_EPOCH})
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ShardContext:
-    """Shared by a broker's shards of one kind, so that transactions do not wait while groups are loaded."""
-
-    clock: Clock
-    purgatory: AsyncPurgatory
-    loop: asyncio.AbstractEventLoop
-    loading: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held by the shard that reads its log: fifty reading together would block the loop for fifty slices."""
 
 
 @dataclass(eq=False, slots=True)
@@ -91,7 +79,7 @@ class Shard(ABC, Generic[Core]):
 
     events: ClassVar[LogEvents]
 
-    def __init__(self, replica: Replica, core: Core, context: ShardContext, *, write_timeout_ms: int) -> None:
+    def __init__(self, replica: Replica, core: Core, node: NodeContext, *, write_timeout_ms: int) -> None:
         self.replica = replica
         self.leader_epoch = replica.leader_epoch
         self.core = core
@@ -100,7 +88,7 @@ class Shard(ABC, Generic[Core]):
         self.is_over = False
         self.has_lost_records = False
         self._last_failure = ErrorCode.NONE
-        self._context = context
+        self._node = node
         self._calls = itertools.count(1)
         self._futures: dict[Call, asyncio.Future[Any]] = {}
         self._answers: dict[Call, object] = {}
@@ -114,13 +102,13 @@ class Shard(ABC, Generic[Core]):
 
     # ---- loading
 
-    async def load(self) -> None:
-        """Read the log; then the shard can answer.
+    async def load(self, turn: asyncio.Lock) -> None:
+        """Read the log while holding `turn`; then the shard can answer.
 
         Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
         """
         end_offset = await self.wait_until_written()
-        async with self._context.loading:
+        async with turn:
             await self._load_until(end_offset)
         if self.leads:
             self._on_loaded()
@@ -190,7 +178,7 @@ class Shard(ABC, Generic[Core]):
         Work on many keys waits between its steps, since the effects of thousands of writes at once would block the
         loop. Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
         """
-        replica, purgatory = self.replica, self._context.purgatory
+        replica, purgatory = self.replica, self._node.purgatory
         end_offset = replica.log.log_end_offset
         while replica.high_watermark < end_offset and self.leads:
             await purgatory.wait_for(replica.high_watermark_key, end_offset, timeout_ms=WATERMARK_WAIT_MS)
@@ -212,7 +200,7 @@ class Shard(ABC, Generic[Core]):
             answer = self._answers.pop(call)
         if answer is not None:
             return answer
-        future: asyncio.Future[Any] = self._context.loop.create_future()
+        future: asyncio.Future[Any] = self._node.loop.create_future()
         self._futures[call] = future
         future.add_done_callback(lambda done: self._cancel_call(key, call) if done.cancelled() else None)
         return future
@@ -224,7 +212,7 @@ class Shard(ABC, Generic[Core]):
         return result
 
     def now(self) -> Now:
-        return Now(self._context.clock.monotonic_ms(), self._context.clock.wall_ms())
+        return Now(self._node.clock.monotonic_ms(), self._node.clock.wall_ms())
 
     def _cancel_call(self, _: str, call: Call, /) -> None:
         """The client of this call has disconnected."""
@@ -237,7 +225,7 @@ class Shard(ABC, Generic[Core]):
             self._timer.cancel()
         for appended in self._pending:
             if appended.waiter is not None:
-                self._context.purgatory.cancel(appended.waiter)
+                self._node.purgatory.cancel(appended.waiter)
         self._pending.clear()
         futures, self._futures = self._futures, {}
         for future in futures.values():
@@ -287,7 +275,7 @@ class Shard(ABC, Generic[Core]):
         """Append all records or none; returns the last offset."""
         if not self.leads:
             raise not_coordinator()
-        wall_ms = self._context.clock.wall_ms()
+        wall_ms = self._node.clock.wall_ms()
         buffer = bytearray()
         batch: list[RecordFields] = []
         size_bytes = 0
@@ -319,7 +307,7 @@ class Shard(ABC, Generic[Core]):
             self._carry_out()
 
         key, threshold = self.replica.safe_key, appended.last_offset + 1
-        appended.waiter = self._context.purgatory.wait(key, threshold, timeout_ms=timeout_ms, complete=complete)
+        appended.waiter = self._node.purgatory.wait(key, threshold, timeout_ms=timeout_ms, complete=complete)
 
     def _advance(self) -> None:
         """Let writes below the high watermark take effect, in the order of the log."""
@@ -333,12 +321,12 @@ class Shard(ABC, Generic[Core]):
         next_ms = None if self.is_over else self.core.effects.deadlines.next_ms
         if next_ms is None:
             return
-        when_s = self._context.loop.time() + max(0.0, next_ms - self._context.clock.monotonic_ms()) / 1000
+        when_s = self._node.loop.time() + max(0.0, next_ms - self._node.clock.monotonic_ms()) / 1000
         if self._timer is not None and not self._timer.cancelled():
             if self._timer.when() <= when_s:
                 return
             self._timer.cancel()
-        self._timer = self._context.loop.call_at(when_s, self._tick)
+        self._timer = self._node.loop.call_at(when_s, self._tick)
 
     def _tick(self) -> None:
         self._timer = None

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from broker.access.identity import Identity
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
-from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
+from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.turn_limit import TurnLimit
 from broker.errors import OutcomeUnknownError
 from broker.groups.classic.member import Joining
@@ -23,6 +23,7 @@ from broker.groups.group import Group, GroupState
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.shard import GroupShard
+from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, then
 from broker.producer import Producer
 from broker.replication.replica import Replica
@@ -45,19 +46,19 @@ Response = TypeVar("Response")
 class GroupHost(CoordinatorHost[GroupShard]):
     """Reads and changes the groups that this broker coordinates. Used on the node's loop."""
 
-    def __init__(self, context: HostContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
+    def __init__(self, node: NodeContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
         topic = internal_topic(
             OFFSETS_TOPIC,
             partitions=settings.topic_partitions,
             replicas=settings.topic_replication_factor,
             configs={"segment.bytes": settings.topic_segment_bytes},
         )
-        super().__init__(context, topic, GroupShard.events)
+        super().__init__(node, topic, GroupShard.events)
         self.settings = settings
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
-        self._heartbeats = TurnLimit(context.shards.loop, HEARTBEATS_AT_ONCE)
-        self.audit = OffsetAudit(context.shards.loop)
+        self._heartbeats = TurnLimit(node.loop, HEARTBEATS_AT_ONCE)
+        self.audit = OffsetAudit(node.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
 
     # ---- reading: these raise as `shard` and `shards`
@@ -84,7 +85,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
 
     def must_confirm(self, shard: GroupShard) -> bool:
         """Whether the shard must pass `confirm_leadership` before a consumer may start at its offsets (T5)."""
-        state = self._image().partition(*shard.replica.key)
+        state = self._node.image.partition(*shard.replica.key)
         has_followers = state is not None and len(state.replicas) > 1
         return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())
 
@@ -172,7 +173,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
     # ---- leadership
 
     def _new_shard(self, replica: Replica) -> GroupShard:
-        return GroupShard(replica, self._context.shards, self.settings, self._image)
+        return GroupShard(replica, self._node, self.settings)
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # perhaps before this broker led

@@ -1,20 +1,20 @@
 """The groups of one partition of the offsets topic, which this broker leads."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
-from broker.coordination.shard import LOAD_RECORDS, LogEvents, Shard, ShardContext
+from broker.coordination.shard import LOAD_RECORDS, LogEvents, Shard
 from broker.groups.coordinator import GroupCoordinator
 from broker.groups.offsets import TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record, read_record
+from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
-from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
 from wire.record_batch import RecordBatch
@@ -40,16 +40,17 @@ class GroupShard(Shard[GroupCoordinator]):
     def __init__(
         self,
         replica: Replica,
-        context: ShardContext,
+        node: NodeContext,
         settings: GroupSettings,
-        image: Callable[[], Image],
     ) -> None:
         super().__init__(
-            replica, GroupCoordinator(settings, image), context, write_timeout_ms=settings.offsets_commit_timeout_ms
+            replica,
+            GroupCoordinator(settings, lambda: node.image),
+            node,
+            write_timeout_ms=settings.offsets_commit_timeout_ms,
         )
         self.groups, self.offsets = self.core.groups, self.core.offsets
         """For readers that stay with one leader epoch; changes go through `GroupHost`."""
-        self._image = image
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
         self._deleted_topics: list[str] = []
         """Topics deleted since loading began: a topic with such a name is a new one (S17)."""
@@ -84,7 +85,7 @@ class GroupShard(Shard[GroupCoordinator]):
                 self.offsets.load_pending(record, producer_id, self.now())
         self._undecided = PendingRecords()
         self.core.shares.on_loaded()
-        self.offsets.on_loaded(topics=self._image().topic_ids)
+        self.offsets.on_loaded(topics=self._node.image.topic_ids)
         self.offsets.forget_topics(self._deleted_topics)
 
     # ---- events

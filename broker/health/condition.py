@@ -9,11 +9,10 @@ from typing import Final
 
 from msgspec import UNSET
 
-from broker.clock import Clock
 from broker.controller.controller_session import ControllerSession
 from broker.health.readiness import has_committed_directory
 from broker.health.trouble_reasons import NodeView
-from kraft.quorum import MetadataQuorum
+from broker.node_context import NodeContext
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import (
     NAMED_MAX,
@@ -26,7 +25,7 @@ from metadata.broker_reports import (
     StoreReport,
 )
 from metadata.deciding.hold import hold_reason
-from metadata.image import OPERATIONS_METADATA_VERSION, Image
+from metadata.image import OPERATIONS_METADATA_VERSION
 
 LASTING_MS: Final = 2_000
 
@@ -36,12 +35,9 @@ class Condition:
 
     def __init__(
         self,
-        broker_id: int,
-        *,
-        image: Callable[[], Image],
-        quorum: MetadataQuorum,
+        node: NodeContext,
         session: ControllerSession,
-        clock: Clock,
+        *,
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
@@ -52,12 +48,12 @@ class Condition:
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
-        self._broker_id = broker_id
+        self._broker_id = node.broker_id
         self._disk_percent = disk_percent
-        self._image = image
-        self._quorum = quorum
+        self._node = node
+        self._quorum = node.quorum
         self._session = session
-        self._clock = clock
+        self._clock = node.clock
         self._hanging_transactions = hanging_transactions
         self._queues = queues
         self._full_disks = full_disks
@@ -73,7 +69,7 @@ class Condition:
         """The report for the next heartbeat."""
         relieved_ms, (linked, unreached) = self._relieved_ms, self._peers()
         full_disks = self._full_disks()
-        reports_disks = self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        reports_disks = self._node.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
@@ -123,7 +119,7 @@ class Condition:
         """
         now_ms, connected, before = self._clock.monotonic_ms(), self._quorum.connected_ids, self._links
         self._links, linked, unreached = {}, list[int](), list[int]()
-        for peer in sorted({*self._image().brokers, *self._quorum.status().voter_ids} - {self._broker_id}):
+        for peer in sorted({*self._node.image.brokers, *self._quorum.status().voter_ids} - {self._broker_id}):
             is_linked, link = peer in connected, before.get(peer)
             self._links[peer] = link = link if link is not None and link[0] == is_linked else (is_linked, now_ms)
             if now_ms - link[1] >= LASTING_MS:

@@ -89,7 +89,7 @@ async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Chec
 async def announce(context: RemoteContext, number: int) -> UUID:
     """The token of a checkpoint; the image is current afterwards. Raises one of `FAILURES`."""
     expected = context.image.remote.checkpoint
-    wanted = CheckpointToken(number=number, token=context.machine.new_id())
+    wanted = CheckpointToken(number=number, token=context.node.machine.new_id())
     await context.commit(AnnounceCheckpoint(expected=expected, announced=wanted))
     remote = context.image.remote
     if remote.checkpoint != expected or remote.announced is None or remote.announced.number != number:
@@ -105,7 +105,7 @@ class Checkpoints:
         self._context = context
         self._ownership = ownership
         self._tasks = tasks
-        self._interval_s = context.config.remote.checkpoint_interval_ms / 1000
+        self._interval_s = context.node.config.remote.checkpoint_interval_ms / 1000
         self._due_s = context.now_s + self._interval_s
         self._retry_at_s = self._sweep_at_s = 0.0
         self._failures = 0
@@ -131,13 +131,13 @@ class Checkpoints:
                 self.troubles.clear()
                 self.foreign_count = 0
                 continue
-            may_begin = context.now_s >= self._retry_at_s and context.host.broker_epoch() is not None
+            may_begin = context.now_s >= self._retry_at_s and context.node.broker_epoch is not None
             if may_begin and (context.now_s >= self._due_s or not self._ownership.is_owner):
                 await self._attempt(is_due=context.now_s >= self._due_s)
 
     async def write_now(self) -> WrittenCheckpoint:
         """Have the controller write a checkpoint; raises RefusedError and OutcomeUnknownError."""
-        if (leader_id := self._context.quorum.leader_id) is None:
+        if (leader_id := self._context.node.quorum.leader_id) is None:
             raise unavailable("the metadata quorum has no leader")
         calls = self._context.coordinators.calls
         return await calls.call(leader_id, WriteCheckpoint(), timeout_s=ANSWER_WITHIN_S + CALL_GRACE_S)
@@ -271,7 +271,7 @@ class Checkpoints:
             {group_id: committed for group_id, committed in offsets.items() if committed},
             topic_defaults=context.reconciler.topic_defaults,
             control=context.authorizer.control,
-            now_ms=context.machine.clock.wall_ms(),
+            now_ms=context.node.machine.clock.wall_ms(),
         )
         topics = await collect(_with_records(topic, image, answered) for topic in state.topics)
         return replace(state, number=number, token=token, topics=tuple(topics))

@@ -46,7 +46,7 @@ class Leaders:
         self._tasks = tasks
         self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
         self._is_due = asyncio.Event()
-        self._retention_due_s = context.now_s + min(TICK_S, context.config.log_retention_check_interval_ms / 1000)
+        self._retention_due_s = context.now_s + min(TICK_S, context.node.config.log_retention_check_interval_ms / 1000)
         self._moving: asyncio.Task[None] | None = None
         self._unchecked: dict[LedPartition, None] = {}
         """Those whose logs wait for a check of the total retention."""
@@ -66,7 +66,7 @@ class Leaders:
             await self._find_partitions()
             if self._context.now_s >= self._retention_due_s:
                 self._retention_due_s = (
-                    self._context.now_s + self._context.config.log_retention_check_interval_ms / 1000
+                    self._context.now_s + self._context.node.config.log_retention_check_interval_ms / 1000
                 )
                 self._unchecked = dict.fromkeys(self.partitions.values())
                 for led in self._unchecked:
@@ -99,7 +99,7 @@ class Leaders:
             led.measure()
             if led.upload is not None or self._context.now_s < led.retry_at_s or not self._ownership.is_owner:
                 return
-            if is_manifest_due(led, self._context.machine.clock.wall_ms()):
+            if is_manifest_due(led, self._context.node.machine.clock.wall_ms()):
                 led.upload = self._tasks.start(self._upload(led), "upload")
             else:
                 led.failure, led.failures_count = None, 0
@@ -142,7 +142,7 @@ class Leaders:
         deadline_s = self._context.now_s + timeout_s
         if not self._ownership.is_owner and not await self._confirm():
             return []
-        await self._context.host.wait_until_idle()
+        await self._context.node.wait_for_roles()
         await self._find_partitions()
         waiting: dict[LedPartition, tuple[int, int] | None] = dict.fromkeys(self.partitions.values())
         done: list[Key] = []
@@ -200,7 +200,7 @@ class Leaders:
             with suppress(RefusedError, OSError):  # the disk reports its own failures
                 change = starts.next_start(
                     led,
-                    context.machine.clock.wall_ms(),
+                    context.node.machine.clock.wall_ms(),
                     may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.stored),
                     is_retention_due=is_full or led in unchecked,
                     is_full=is_full,

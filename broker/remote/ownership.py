@@ -45,9 +45,9 @@ class Ownership:
     def store(self) -> Store:
         """Raises StoreError."""
         if self._store is None:
-            if not (url := self._context.config.remote.url):
+            if not (url := self._context.node.config.remote.url):
                 raise StoreError("remote.storage.url is not set: give every node the same one")
-            self._store = self._context.machine.open_store(url)
+            self._store = self._context.node.machine.open_store(url)
         return self._store
 
     @property
@@ -116,11 +116,11 @@ class Ownership:
         """A store that fails changes nothing: it may be the right one. Returns whether the image is up to date."""
         context, sees = self._context, self.is_owner
         has_result = self._failure is None or self._store is None
-        is_known = sees == (context.config.node_id in context.image.remote.seeing_brokers)
+        is_known = sees == (context.node.broker_id in context.image.remote.seeing_brokers)
         if is_known or not (sees or (has_result and self.trouble)):
             return True
         try:
-            await context.commit(SeeStore(broker_id=context.config.node_id, sees=sees))
+            await context.commit(SeeStore(broker_id=context.node.broker_id, sees=sees))
         except (RefusedError, OutcomeUnknownError):
             return False
         return True

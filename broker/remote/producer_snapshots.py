@@ -71,7 +71,7 @@ class ProducerSnapshots:
             await asyncio.sleep(RETRY_S)
 
     async def _answer(self, call: ProducersBefore) -> bytes | None:
-        replica = self._context.host.replica(call.topic_id, call.partition)
+        replica = self._context.node.replica(call.topic_id, call.partition)
         log = replica.log
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {log.name}")

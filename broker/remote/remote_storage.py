@@ -69,7 +69,7 @@ class RemoteStorage:
     # ---- for replicas
 
     def stored(self, log: PartitionLog) -> StoredPartition:
-        return self._context.host.image().remote.partition(log.topic_id, log.partition)
+        return self._context.node.image.remote.partition(log.topic_id, log.partition)
 
     def read(self, wanted: StoredRead) -> StoredSlice:
         return self.service.reads.read(wanted)

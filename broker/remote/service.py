@@ -11,7 +11,6 @@ from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import StoredReads
 from broker.remote.searches import StoredSearches
 from broker.remote.take_over import TakeOver
-from kraft.background.tasks import Tasks
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import StoreReport
 from metadata.delta import Delta
@@ -25,7 +24,7 @@ class StoreService:
     def __init__(self, context: RemoteContext, *, is_used: Callable[[], bool]) -> None:
         self._context = context
         self._is_used = is_used
-        self._tasks = tasks = Tasks(context.host.on_bug)
+        self._tasks = tasks = context.node.tasks.child()
         self.ownership = Ownership(context, on_owned=self._on_owned)
         index = IndexFiles(self.ownership, tasks)
         self.reads = StoredReads(context, index, tasks)
@@ -73,7 +72,7 @@ class StoreService:
                 "checkpoint of that time; no reader gets their records, and they are deleted only with their topic"
             )
         return StoreReport(
-            broker_id=self._context.config.node_id,
+            broker_id=self._context.node.broker_id,
             waiting_bytes=self.leaders.waiting_bytes,
             troubles=tuple(map(_as_message, troubles)),
             notices=tuple(notices),

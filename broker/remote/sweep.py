@@ -115,7 +115,7 @@ class Sweep:
             return False
         if topic_id in self._topic_ids:
             return True
-        await self._context.quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
+        await self._context.node.quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
         image = self._context.image
         latest = image.remote.checkpoint
         if image.remote.announced is not None or latest is None or latest.token != self._checkpoint.token:

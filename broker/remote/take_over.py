@@ -61,7 +61,7 @@ class TakeOver:
             )
         if newest != self._token:
             raise StoreConflictError(
-                f"node {self._context.config.node_id} has another store, {url}: start all nodes with the URL of the "
+                f"node {self._context.node.broker_id} has another store, {url}: start all nodes with the URL of the "
                 "restore as remote.storage.url"
             )
         return await read_checkpoint(ownership.store, self._token.number)
@@ -89,7 +89,7 @@ class TakeOver:
     async def _adopt(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
         """The manifests come before the partitions, so that no leader ever serves one of them as empty."""
         context, topic = self._context, self._context.image.topics.get(copy.topic_id)
-        admin = context.host.admin
+        admin = context.node.admin
         if topic is not None and (changes := self._missed_settings(topic, copy, choices)):
             await admin(AlterConfigsRequest(name=topic.name, changes=changes), timeout_s=COMMIT_TIMEOUT_S)
         known_count = 0 if topic is None else len(topic.partitions)
@@ -128,7 +128,7 @@ class TakeOver:
             validate_only=validate_only,
         )
         try:
-            await self._context.host.admin(request, timeout_s=COMMIT_TIMEOUT_S)
+            await self._context.node.admin(request, timeout_s=COMMIT_TIMEOUT_S)
         except RefusedError as refused:
             raise RefusedError(refused.code, f"topic {copy.name} can't be created: {refused.message}") from None
 

@@ -109,7 +109,7 @@ class Uploads:
         self._context = context
         self._index = index
         self._memory = Budget(MEMORY_BYTES)
-        self._thread = context.machine.threads(1, "store-objects")
+        self._thread = context.node.machine.threads(1, "store-objects")
 
     def close(self) -> None:
         self._thread.shutdown(cancel_futures=True)
@@ -122,7 +122,7 @@ class Uploads:
         log, stored, files = led.log, led.stored, self._index.files(led.log.key)
         quorum_id = self._context.image.quorum_id
         assert quorum_id is not None, "a topic is stored before metadata version 4"
-        writer = Writer(quorum_id, lambda bits: self._context.machine.new_id().int % (1 << bits))
+        writer = Writer(quorum_id, lambda bits: self._context.node.machine.new_id().int % (1 << bits))
         is_fresh = needs_fresh_copy(led, stored)
         clean_end = log.compaction.clean_end_offset
         draft = before = await self._first_draft(led, files, stored, is_fresh=is_fresh)
@@ -186,7 +186,11 @@ class Uploads:
         if not led.is_retention_due:
             return draft
         led.is_retention_due = False
-        start_offset, size_bytes, now_ms = draft.start_offset, draft.size_bytes, self._context.machine.clock.wall_ms()
+        start_offset, size_bytes, now_ms = (
+            draft.start_offset,
+            draft.size_bytes,
+            self._context.node.machine.clock.wall_ms(),
+        )
         async with aclosing(self._index.objects(led.log.key, draft, start_offset)) as entries:
             async for entry in entries:
                 if not _has_expired(led, entry, size_bytes, now_ms):
@@ -210,7 +214,7 @@ class Uploads:
                 built = await self._build(led, draft.end_offset, size_bytes)
                 if built is None:
                     break
-                draft = await files.append(draft, built, writer, now_ms=self._context.machine.clock.wall_ms())
+                draft = await files.append(draft, built, writer, now_ms=self._context.node.machine.clock.wall_ms())
                 self.uploaded_bytes += built.head.size_bytes
                 del built
             finally:

@@ -5,31 +5,27 @@ leaders' endpoints (`replication_listener`); when one changes, its fetcher conne
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
 
 from broker.replication.fetch_session import Key
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetcher import FollowedPartition, LeaderFetcher
 from broker.replication.follower import PartitionFollower
 from broker.replication.replica import Replica
+from kraft.background.tasks import Tasks
 from metadata.broker_settings import throttle_bytes_per_s
 from metadata.delta import Delta
 from metadata.image import Broker, Endpoint, Image, Partition
-
-RunTask = Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]]
 
 
 class Fetchers:
     """One `LeaderFetcher` for each broker that leads a followed partition."""
 
-    def __init__(self, settings: FetchSettings, run: RunTask) -> None:
-        """`run` starts a task for a coroutine that must not end by itself."""
+    def __init__(self, settings: FetchSettings, tasks: Tasks) -> None:
         self._settings = settings
-        self._run = run
+        self._tasks = tasks
         self._followed: dict[Key, FollowedPartition] = {}
         self._fetchers: dict[int, LeaderFetcher] = {}
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._fetching: dict[int, asyncio.Task[None]] = {}
         self._removed: set[int] = set()
 
     def follow(self, replica: Replica, state: Partition, leader: Broker) -> None:
@@ -83,14 +79,14 @@ class Fetchers:
         if broker_id in self._removed and self._fetchers[broker_id].is_idle:
             self._removed.discard(broker_id)
             del self._fetchers[broker_id]
-            self._tasks.pop(broker_id).cancel()
+            self._fetching.pop(broker_id).cancel()
 
     def _fetcher(self, leader: Broker) -> LeaderFetcher:
         fetcher = self._fetchers.get(leader.broker_id)
         if fetcher is None:
             fetcher = self._fetchers[leader.broker_id] = LeaderFetcher(leader.broker_id, self._settings)
             fetcher.set_endpoint(replication_endpoint(leader))
-            self._tasks[leader.broker_id] = self._run(fetcher.run(), f"fetcher of {leader.broker_id}")
+            self._fetching[leader.broker_id] = self._tasks.start(fetcher.run(), f"fetcher of {leader.broker_id}")
         return fetcher
 
 

@@ -15,6 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.calls import KnownSchema
 from broker.schemas.worker_process import WorkerProcess
+from kraft.background.tasks import Tasks
 from schemas.copies import RegistryCopy
 from schemas.errors import Code, RegistryError
 from schemas.framing import SchemaKey
@@ -60,12 +61,14 @@ class _Kept(NamedTuple):
 class SchemaClient:
     """Used on the node's loop. Its methods raise RegistryError, RefusedError or OutcomeUnknownError."""
 
-    def __init__(self, send: Callable[[BrokerCall[Any]], Awaitable[Any]], *, is_foreign: bool = False) -> None:
+    def __init__(
+        self, send: Callable[[BrokerCall[Any]], Awaitable[Any]], tasks: Tasks, *, is_foreign: bool = False
+    ) -> None:
         self.is_foreign = is_foreign
         self.foreign: ForeignRegistry | None = None
         """Set by the HTTP API, which has the client for it."""
-        self.converter = WorkerProcess("conversion")
-        self.validator = WorkerProcess("validation")
+        self.converter = WorkerProcess("conversion", tasks)
+        self.validator = WorkerProcess("validation", tasks)
         """Apart from `converter`, so that no reader delays a producer."""
         self.counts = Counter[str]()
         self._send = send

@@ -10,10 +10,10 @@ from uuid import UUID  # noqa: TC003 - the type of attributes
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
-from broker.configuration.node_config import NodeConfig
-from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
+from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
@@ -37,16 +37,17 @@ FORGET_S: Final = 1.0
 class RegistryHost(CoordinatorHost[RegistryShard]):
     """Used on the node's loop."""
 
-    def __init__(self, context: HostContext, broker_calls: BrokerCalls, config: NodeConfig) -> None:
+    def __init__(self, node: NodeContext, broker_calls: BrokerCalls) -> None:
+        config = node.config
         configs = {"segment.bytes": SEGMENT_BYTES, "unclean.leader.election.enable": "false"}
         topic = internal_topic(
             SCHEMAS_TOPIC, partitions=1, replicas=config.groups.topic_replication_factor, configs=configs
         )
-        super().__init__(context, topic, RegistryShard.events)
-        self.worker = WorkerProcess("registry")
+        super().__init__(node, topic, RegistryShard.events)
+        self.worker = WorkerProcess("registry", node.tasks)
         self._calls = broker_calls
-        self.client = SchemaClient(self.send, is_foreign=bool(config.schema_registry_url))
-        self._empty = RegistryCoordinator(NoLog(), self.worker, now_ms=context.shards.clock.wall_ms)
+        self.client = SchemaClient(self.send, node.tasks, is_foreign=bool(config.schema_registry_url))
+        self._empty = RegistryCoordinator(NoLog(), self.worker, now_ms=node.clock.wall_ms)
         self._log_id: UUID | None = None
         self._quorum_id: UUID | None = None
         self._searched: object = None
@@ -62,7 +63,7 @@ class RegistryHost(CoordinatorHost[RegistryShard]):
         return None if self._log_id is None else image.topics.get(self._log_id)
 
     def _new_shard(self, replica: Replica) -> RegistryShard:
-        return RegistryShard(replica, self._context.shards, self.worker)
+        return RegistryShard(replica, self._node, self.worker)
 
     def _on_loaded(self, shard: RegistryShard, seconds: float) -> None:
         if count := shard.registry.versions_count:
@@ -88,10 +89,10 @@ class RegistryHost(CoordinatorHost[RegistryShard]):
     async def send(self, call: BrokerCall[Answer]) -> Answer:
         """Send a call once. Raises RegistryError, RefusedError or OutcomeUnknownError."""
         if not self.has_topic:
-            image = self._image()
-            own = image.brokers.get(self._context.broker_id)
-            if own is None or own.epoch != self._context.broker_epoch():  # its image may be from before the log
-                raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {self._context.broker_id} is starting")
+            image = self._node.image
+            own = image.brokers.get(self._node.broker_id)
+            if own is None or own.epoch != self._node.broker_epoch:  # its image may be from before the log
+                raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {self._node.broker_id} is starting")
             if not isinstance(call, calls.ADDING_CALLS):
                 answer: Answer = await self._empty.answer(call)
                 return answer
@@ -125,7 +126,7 @@ class RegistryHost(CoordinatorHost[RegistryShard]):
         if isinstance(call, calls.GetSchemas) and None in answer:
             _check_not_replaced(shard)
         elif isinstance(call, calls.DeleteVersions) and call.permanent:
-            brokers = [broker.broker_id for broker in self._image().brokers.values() if not broker.fenced]
+            brokers = [broker.broker_id for broker in self._node.image.brokers.values() if not broker.fenced]
             await asyncio.gather(*map(self._make_forget, brokers))
         return answer
 

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.coordination.shard import LogEvents, Shard, ShardContext, not_coordinator
+from broker.coordination.shard import LogEvents, Shard, not_coordinator
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.replication.divergence import last_record_epoch
 from broker.replication.replica import Replica
@@ -52,9 +53,9 @@ class RegistryShard(Shard[RegistryCore]):
         failed_write="schema write failed",
     )
 
-    def __init__(self, replica: Replica, context: ShardContext, worker: WorkerProcess) -> None:
-        super().__init__(replica, RegistryCore(), context, write_timeout_ms=WRITE_TIMEOUT_MS)
-        self.coordinator = RegistryCoordinator(self, worker, now_ms=context.clock.wall_ms)
+    def __init__(self, replica: Replica, node: NodeContext, worker: WorkerProcess) -> None:
+        super().__init__(replica, RegistryCore(), node, write_timeout_ms=WRITE_TIMEOUT_MS)
+        self.coordinator = RegistryCoordinator(self, worker, now_ms=node.clock.wall_ms)
         self._has_unwritten_skip = False
 
     @property

@@ -13,6 +13,7 @@ from msgspec import msgpack
 
 from broker.event_log import logger
 from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, Outcome, Result
+from kraft.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition
 from wire.errors import ErrorCode, RefusedError
@@ -38,21 +39,21 @@ class TooCostlyError(RegistryError):
 class WorkerProcess:
     """Takes jobs in the order of their arrival. Used on the node's loop."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, tasks: Tasks) -> None:
         self.ended_count = 0
         """How often a job has ended the process."""
         self._name = name
         self._process: asyncio.subprocess.Process | None = None
         self._turn = asyncio.Lock()
-        self._running: asyncio.Task[Any] | None = None
+        self._tasks = tasks.child()
         self._idle: asyncio.TimerHandle | None = None
 
     async def run(self, job: Job[Result]) -> Result:
         """Raises RegistryError, or RefusedError if another attempt may succeed."""
         await self._turn.acquire()
-        self._running = asyncio.create_task(self._exchange(job), name=f"{self._name} job")
-        self._running.add_done_callback(self._on_done)
-        outcome = await asyncio.shield(self._running)  # a caller that gives up must not leave its result to the next
+        running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
+        running.add_done_callback(self._on_done)
+        outcome = await asyncio.shield(running)  # a caller that gives up must not leave its result to the next
         if outcome.code < 0:
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, outcome.message)
         if outcome.code:
@@ -125,10 +126,8 @@ class WorkerProcess:
         return process.stdin is None or process.stdin.is_closing()
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
-        if not task.cancelled():
-            task.exception()  # its caller gets it, unless that has given up
-            if self._process is not None and self._process.stdin is not None:
-                self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
+        if not task.cancelled() and self._process is not None and self._process.stdin is not None:
+            self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
         self._turn.release()
 
     async def _end(self, *, kills: bool) -> int | None:
@@ -145,9 +144,7 @@ class WorkerProcess:
         return process.returncode
 
     async def close(self) -> None:
-        if self._running is not None:
-            self._running.cancel()
-            await asyncio.gather(self._running, return_exceptions=True)
+        await self._tasks.close()
         if self._idle is not None:
             self._idle.cancel()
         await self._end(kills=True)

@@ -82,7 +82,7 @@ def _batch_of(letters: list[Letter]) -> bytearray:
 
 async def send_letters(context: ShareContext, settings: ShareSettings, origin: Origin, letters: list[Letter]) -> None:
     """Return when the copies are committed. Raises RefusedError or OutcomeUnknownError, which say what helps."""
-    image, name = context.image(), settings.dead_letter_topic
+    image, name = context.node.image, settings.dead_letter_topic
     topic = image.topic(name)
     if topic is None:
         reason = f"there is no topic {name}: `kraft topic create {name} -c {TAKES_DEAD_LETTERS}=true`"
@@ -91,7 +91,7 @@ async def send_letters(context: ShareContext, settings: ShareSettings, origin: O
         reason = f"topic {name} takes none: `kraft topic config {name} -c {TAKES_DEAD_LETTERS}=true`"
         raise RefusedError(ErrorCode.INVALID_CONFIG, reason)
     partition = origin.partition % len(topic.partitions)
-    leader = context.host.presumed_leader(image, topic, partition)
+    leader = context.node.presumed_leader(image, topic, partition)
     if leader is None:
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name}-{partition} has no leader: start its brokers")
     call = AppendDeadLetters(SharedPartition(topic.topic_id, partition), _batch_of(letters))

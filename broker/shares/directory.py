@@ -85,7 +85,7 @@ class ShareDirectory:
         self._context = context
         self._groups = context.groups
         self._starting: set[str] = set()
-        context.start_task(self._watch_regularly())
+        context.tasks.start(self._watch_regularly(), "watch of share groups")
 
     def group(self, group_id: str) -> ShareGroup:
         """The group; raises GROUP_ID_NOT_FOUND, and as `GroupHost.shard`."""
@@ -99,7 +99,7 @@ class ShareDirectory:
         while shares.unstarted:
             if (unstarted := shares.unstarted.popitem()[0]) not in self._starting:
                 self._starting.add(unstarted)
-                self._context.start_task(self._start(shard, unstarted))
+                self._context.tasks.start(self._start(shard, unstarted), "start of queues")
         return answer
 
     def _position(self, group_id: str) -> int:
@@ -175,7 +175,7 @@ class ShareDirectory:
         only_forward: bool = False,
     ) -> None:
         """See `ShareCoordinator.reset`. `only_forward`: leave out the states that the group has reached (M4)."""
-        topics = self._context.image().topics
+        topics = self._context.node.image.topics
         named = {
             TopicPartition(topics[key].name, one): CommittedOffset(state.start_offset)
             for (key, one), state in states.items()
@@ -237,7 +237,7 @@ class ShareDirectory:
     # ---- leaders
 
     def _leader_of(self, partition: SharedPartition) -> int | None:
-        image = self._context.image()
+        image = self._context.node.image
         if image.partition(*partition) is None:
             return None
         leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
@@ -271,7 +271,7 @@ class ShareDirectory:
     def _views(
         self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], Progress | None]
     ) -> list[PartitionView]:
-        topics, now, views = self._context.image().topics, shard.now(), []
+        topics, now, views = self._context.node.image.topics, shard.now(), []
         for partition, state in group.partitions():
             progress = found.get((group.group_id, partition))
             if progress is not None:
@@ -284,7 +284,7 @@ class ShareDirectory:
 
     async def _watch_regularly(self) -> None:
         REQUESTER.set(None)  # a client's request may have started this task
-        now_s = self._context.loop.time
+        now_s = self._context.node.loop.time
         while True:
             began_s = now_s()
             await self.watch()
@@ -305,11 +305,11 @@ class ShareDirectory:
 
     async def _shorten_segments(self) -> None:
         """Give the offsets topic of an upgraded cluster the segments of a new one: only closed ones are compacted."""
-        topic, wanted = self._context.image().topic(OFFSETS_TOPIC), str(self._groups.settings.topic_segment_bytes)
+        topic, wanted = self._context.node.image.topic(OFFSETS_TOPIC), str(self._groups.settings.topic_segment_bytes)
         if topic is not None and topic.configs.get("segment.bytes") == FORMER_SEGMENT_BYTES != wanted:
             change = ConfigChange(name="segment.bytes", value=wanted)
             with suppress(RefusedError, OutcomeUnknownError):  # the next round tries again
-                await self._context.host.admin(
+                await self._context.node.admin(
                     AlterConfigsRequest(name=OFFSETS_TOPIC, changes=(change,)), timeout_s=LEADER_S
                 )
 

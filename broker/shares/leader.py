@@ -64,7 +64,7 @@ class ShareLeader:
         self._context = context
         self._groups: dict[str, _Group] = {}
         self._kept = KeptReads()
-        context.start_task(self._sweep_regularly())
+        context.tasks.start(self._sweep_regularly(), "sweep of queues")
 
     def queue(self, group_id: str, partition: SharedPartition) -> Queue:
         """The queue, which may still be opening. Raises RefusedError unless this broker leads the partition."""
@@ -73,15 +73,15 @@ class ShareLeader:
         if queue is None or queue.error is not None or not queue.leads:
             if queue is not None:
                 queue.close_as_follower()
-            replica = context.host.replica(*partition)
+            replica = context.node.replica(*partition)
             if not replica.is_leader:
-                reason = f"broker {context.host.broker_id} does not lead {replica.name}: ask its leader"
+                reason = f"broker {context.node.broker_id} does not lead {replica.name}: ask its leader"
                 raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason)
             if group is None:
                 save = partial(context.ask_coordinator, group_id)
-                group = self._groups[group_id] = _Group(StateWriter(group_id, save, context.start_task))
+                group = self._groups[group_id] = _Group(StateWriter(group_id, save, context.tasks))
             queue = group.queues[partition] = Queue(context, group_id, replica, group.writer, self._kept)
-        queue.used_ms = context.clock.monotonic_ms()
+        queue.used_ms = context.node.clock.monotonic_ms()
         return queue
 
     def _queues_of(self, group_id: str, partitions: Iterable[SharedPartition]) -> list[Queue]:
@@ -102,7 +102,7 @@ class ShareLeader:
             except RefusedError as refused:
                 refusal = refused
         await _wait_until_open(queues)
-        now_ms = self._context.clock.monotonic_ms()
+        now_ms = self._context.node.clock.monotonic_ms()
         for queue in queues:
             queue.set_presets(presets)
             queue.http_used_ms = now_ms
@@ -121,7 +121,7 @@ class ShareLeader:
         if (has_work := any(queue.has_work() for queue in queues)) or not call.timeout_ms:
             return has_work
         waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
-        timer = self._context.loop.call_later(call.timeout_ms / 1000, waiter.on_timeout)
+        timer = self._context.node.loop.call_later(call.timeout_ms / 1000, waiter.on_timeout)
         try:
             return await waiter.future
         finally:
@@ -196,8 +196,8 @@ class ShareLeader:
                 queue.changed()
 
     async def append_dead_letters(self, call: AppendDeadLetters) -> None:
-        replica = self._context.host.replica(*call.partition)
-        await append_letters(replica, call.batch, now_ms=self._context.clock.wall_ms())
+        replica = self._context.node.replica(*call.partition)
+        await append_letters(replica, call.batch, now_ms=self._context.node.clock.wall_ms())
 
     # ---- coordinators
 
@@ -240,7 +240,7 @@ class ShareLeader:
         """Forget the queues that are closed or unused, and find the troubles of the others."""
         pace, troubles = Pace(), []
         for group_id, group in list(self._groups.items()):
-            now_ms = self._context.clock.monotonic_ms()
+            now_ms = self._context.node.clock.monotonic_ms()
             for partition, queue in list(group.queues.items()):
                 if not queue.leads or (now_ms - queue.used_ms > UNUSED_MS and not queue.waiters):
                     queue.close_as_follower()
@@ -248,7 +248,7 @@ class ShareLeader:
                     del group.queues[partition]
             if not group.queues:
                 del self._groups[group_id]
-            troubles += _troubles_of(group.queues.values(), self._context.clock.wall_ms())
+            troubles += _troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
             await pace.pause_if_due()
         self.troubles = tuple(troubles[:QUEUES_NAMED_MAX])
 

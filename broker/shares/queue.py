@@ -23,6 +23,7 @@ from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.jobs import READS_MAX, Acquired, Jobs
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
+from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 from wire.schema import NO_UUID
 
@@ -62,11 +63,11 @@ class Queue:
         """The number of the last change."""
         self.waiters: dict[Waiter, None] = {}
         """In the order of their arrival. A waiter removes itself."""
-        self.used_ms = context.clock.monotonic_ms()
+        self.used_ms = context.node.clock.monotonic_ms()
         self.http_used_ms: float | None = None
         self.copy_failure: str | None = None
         self._context = context
-        self._clock = context.clock
+        self._clock = context.node.clock
         self._saved_sequence = 0
         self._failure: str | None = "its state is being read"
         """Why the coordinator has not answered the last call."""
@@ -80,13 +81,13 @@ class Queue:
         self._offer: asyncio.TimerHandle | None = None
         self._is_paused = False
         self._copying: asyncio.Task[None] | None = None
-        self.opening = context.start_task(self._open())
-        context.purgatory.watch(replica.high_watermark_key, self._on_log_change)
+        self.opening = context.tasks.start(self._open(), "opening of a queue")
+        context.node.purgatory.watch(replica.high_watermark_key, self._on_log_change)
 
     # ---- opening and closing
 
     async def _open(self) -> None:
-        pause_s, quorum_id = FIRST_PAUSE_S, self._context.image().quorum_id or NO_UUID
+        backoff, quorum_id = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX), self._context.node.image.quorum_id or NO_UUID
         call = OpenShare(self.group_id, self.partition, self.leader_epoch, quorum_id)
         opened: Opened | None = None
         while self.error is None:
@@ -104,8 +105,7 @@ class Queue:
                     self.close(RefusedError(error.code, error.message))
             if self.is_open or self.is_closed:
                 return
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            await backoff.pause()
 
     def _load(self, state: ShareState, start_offset: int | None) -> None:
         """Raises RefusedError if this replica does not lead."""
@@ -150,7 +150,7 @@ class Queue:
         if self.error is not None:
             return
         self.error, self.is_open = error, False
-        self._context.purgatory.unwatch(self.replica.high_watermark_key, self._on_log_change)
+        self._context.node.purgatory.unwatch(self.replica.high_watermark_key, self._on_log_change)
         self._log.forget()
         for handle in (self._timer, self._wake, self._offer, self._copying):
             if handle is not None:
@@ -159,7 +159,7 @@ class Queue:
             waiter.on_work()
 
     def close_as_follower(self) -> None:
-        reason = f"broker {self._context.host.broker_id} no longer leads {self.replica.name}: ask its leader"
+        reason = f"broker {self._context.node.broker_id} no longer leads {self.replica.name}: ask its leader"
         self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
 
     def unavailable_error(self) -> RefusedError:
@@ -182,7 +182,7 @@ class Queue:
         self._on_progress()
 
     def _settings(self) -> ShareSettings:
-        own = self._context.image().group_configs.get(self.group_id, {})
+        own = self._context.node.image.group_configs.get(self.group_id, {})
         return settings_of(values_in_force(own, self.presets, self._context.groups.settings))
 
     def _limits(self) -> Limits:
@@ -239,7 +239,7 @@ class Queue:
         acquired = self._jobs.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
         if self._jobs.failure is not None:
             self._is_paused = True
-            self._context.loop.call_later(READ_PAUSE_S, self._resume)
+            self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         self._store_if_changed()
         return acquired
 
@@ -286,7 +286,7 @@ class Queue:
 
     def _wake_soon(self) -> None:
         if self._wake is None and (self.waiters or not self.leads):
-            self._wake = self._context.loop.call_soon(self._wake_waiters)
+            self._wake = self._context.node.loop.call_soon(self._wake_waiters)
 
     def _on_progress(self) -> None:
         if self.is_open:
@@ -301,7 +301,7 @@ class Queue:
         offered = 0
         while self.waiters and self.has_work():
             if offered and not wakes_all and offered >= self._available_count():
-                self._offer = self._offer or self._context.loop.call_later(OFFER_S, self._end_offer)
+                self._offer = self._offer or self._context.node.loop.call_later(OFFER_S, self._end_offer)
                 return
             waiter = next(iter(self.waiters))
             offered += waiter.on_work()
@@ -326,7 +326,7 @@ class Queue:
                 self._timer.cancel()
             self._timer_ms = self.core.due_ms
             wait_ms = max(self._timer_ms - self._clock.monotonic_ms(), TIMER_MS_MIN)
-            self._timer = self._context.loop.call_later(wait_ms / 1000, self._on_timer)
+            self._timer = self._context.node.loop.call_later(wait_ms / 1000, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer, self._timer_ms = None, NEVER_MS
@@ -341,7 +341,7 @@ class Queue:
 
     def _copy_dead_letters(self) -> None:
         if self._copying is None and self.is_open and self._dying_count:
-            self._copying = self._context.start_task(self._copy_all())
+            self._copying = self._context.tasks.start(self._copy_all(), "dead letters")
 
     async def _copy_all(self) -> None:
         while self._dying_count:

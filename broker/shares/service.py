@@ -3,8 +3,8 @@
 from typing import TYPE_CHECKING
 
 from broker.calls.broker_calls import BrokerCalls
-from broker.coordination.host import HostContext
 from broker.groups.host import GroupHost
+from broker.node_context import NodeContext
 from broker.shares import calls
 from broker.shares.context import ShareContext
 from metadata.broker_reports import QueueTrouble
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 class Shares:
     """Used on the node's loop."""
 
-    def __init__(self, host: HostContext, groups: GroupHost, broker_calls: BrokerCalls) -> None:
-        self.context = ShareContext(host, groups, broker_calls)
+    def __init__(self, node: NodeContext, groups: GroupHost, broker_calls: BrokerCalls) -> None:
+        self.context = ShareContext(node, groups, broker_calls)
         self.running_leader: ShareLeader | None = None
         self.running_directory: ShareDirectory | None = None
         groups.on_share_groups_loaded = self._start_directory
@@ -69,4 +69,4 @@ class Shares:
     async def close(self) -> None:
         if self.running_leader is not None:
             self.running_leader.close()
-        await self.context.close()
+        await self.context.tasks.close()

@@ -11,6 +11,8 @@ from typing import Final, Protocol
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SavedShare
 from broker.shares.calls import SAVE_WAIT_S, SaveShares
+from kraft.background.backoff import Backoff
+from kraft.background.tasks import Tasks
 from wire.errors import RefusedError
 
 FIRST_PAUSE_S: Final = 0.01
@@ -39,11 +41,11 @@ class StateWriter:
         self,
         group_id: str,
         save: Callable[[SaveShares], Awaitable[list[bool]]],
-        start_task: Callable[..., asyncio.Task[None]],
+        tasks: Tasks,
     ) -> None:
         self._group_id = group_id
         self._save = save
-        self._start_task = start_task
+        self._tasks = tasks
         self._loop = asyncio.get_running_loop()
         self._changed: dict[Saved, None] = {}
         self._waiting: list[tuple[float, Callable[[], None]]] = []
@@ -68,10 +70,10 @@ class StateWriter:
     def _start(self) -> None:
         if not self._is_writing:
             self._is_writing = True
-            self._start_task(self._write_all())
+            self._tasks.start(self._write_all(), "state of a share group")
 
     async def _write_all(self) -> None:
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
         while self._changed or self._waiting:
             changed, self._changed = list(self._changed), {}
             served, self._waiting = self._waiting, []
@@ -84,8 +86,9 @@ class StateWriter:
             for _, callback in served:
                 callback()
             if has_failed:
-                await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX) if has_failed else FIRST_PAUSE_S
+                await backoff.pause()
+            else:
+                backoff.reset()
         self._is_writing = False
 
     async def _write(self, changed: list[Saved]) -> bool:

@@ -17,9 +17,9 @@ from broker.access.authorizer import Authorizer
 from broker.access.identity import Identity
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
-from broker.coordination.host import HostContext
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
 from broker.transactions.host import TRANSACTIONS_TOPIC, TransactionHost
 from broker.transactions.shard import TransactionShard
 from broker.transactions.transaction import State, Transaction
@@ -106,9 +106,8 @@ async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answ
 class TransactionDirectory:
     """Used on the node's loop."""
 
-    def __init__(self, context: HostContext, host: TransactionHost, calls: BrokerCalls, authorizer: Authorizer) -> None:
-        self._broker_id = context.broker_id
-        self._image = context.image
+    def __init__(self, node: NodeContext, host: TransactionHost, calls: BrokerCalls, authorizer: Authorizer) -> None:
+        self._node = node
         self._host = host
         self._calls = calls
         self._authorizer = authorizer
@@ -156,7 +155,7 @@ class TransactionDirectory:
 
     def _leader_epochs(self) -> dict[int | None, dict[int, int]]:
         """Return the leader epochs of the partitions of `__transaction_state`, by leader (None: no leader)."""
-        image = self._image()
+        image = self._node.image
         shares: dict[int | None, dict[int, int]] = {}
         if (topic := image.topic(TRANSACTIONS_TOPIC)) is not None:
             for index, state in enumerate(topic.partitions):
@@ -168,7 +167,7 @@ class TransactionDirectory:
 
     def shards(self) -> Iterator[TransactionShard]:
         """The shards that answer now."""
-        return self._answering(self._leader_epochs().get(self._broker_id, {}), Findings())
+        return self._answering(self._leader_epochs().get(self._node.broker_id, {}), Findings())
 
     def unfinished_in(self, shard: TransactionShard) -> list[Transaction]:
         """Return the shard's ongoing and ending transactions; the result is cached until its log grows."""
@@ -186,7 +185,7 @@ class TransactionDirectory:
             except RefusedError as refused:
                 is_loading = refused.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
                 trouble = "is still reading the log" if is_loading else "does not lead now"
-                found.unanswered[partition] = f"broker {self._broker_id} {trouble}"
+                found.unanswered[partition] = f"broker {self._node.broker_id} {trouble}"
 
     def _shard_since(self, partition: int, leader_epoch: int) -> TransactionShard:
         shard = self._host.shard_at(partition)
@@ -201,7 +200,7 @@ class TransactionDirectory:
         found = Findings()
         for shard in self._answering(asked.leader_epochs, found):
             wanted = (one for one in self.unfinished_in(shard) if one.producer.producer_id in asked.producer_ids)
-            found.entries += [Entry(one, self._broker_id) for one in wanted]
+            found.entries += [Entry(one, self._node.broker_id) for one in wanted]
             await asyncio.sleep(0)
         return found
 
@@ -224,7 +223,7 @@ class TransactionDirectory:
                 found.total_count += 1
                 position = position_of(name)
                 if position > selection.after and (found.next_after is None or position < found.next_after):
-                    found.entries.append(Entry(one, self._broker_id))
+                    found.entries.append(Entry(one, self._node.broker_id))
 
     def _may_see(self, client: Identity, name: str) -> bool:
         return self._authorizer.is_off or self._authorizer.may(

@@ -6,15 +6,15 @@ never had a transaction.
 """
 
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
-from broker.coordination.host import HostContext
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.transactions.directory import TransactionDirectory, call_briefly
 from broker.transactions.host import TRANSACTIONS_TOPIC
@@ -77,17 +77,15 @@ class HangingWatch:
 
     def __init__(
         self,
-        context: HostContext,
+        node: NodeContext,
         directory: TransactionDirectory,
         calls: BrokerCalls,
-        replicas: Callable[[], list[Replica]],
     ) -> None:
         self.summary: tuple[HangingTransactions, ...] = ()
         """The hanging transactions of the last check, summed by cause."""
-        self._context = context
+        self._node = node
         self._directory = directory
         self._calls = calls
-        self._replicas = replicas
         self._hanging: list[Hanging] = []
         self._since_ms: dict[_Suspect, float] = {}
         self._has_topic = asyncio.Event()
@@ -105,7 +103,7 @@ class HangingWatch:
 
     async def check(self) -> None:
         suspects = [*await self._in_partitions(), *await self._at_coordinators()]
-        now_ms, before = self._context.shards.clock.monotonic_ms(), set(self._hanging)
+        now_ms, before = self._node.clock.monotonic_ms(), set(self._hanging)
         self._since_ms = {one: self._since_ms.get(one, now_ms) for one in suspects}
         self._hanging = [
             one.transaction for one, ms in self._since_ms.items() if now_ms - ms >= one.allowed_ms + LASTING_MS
@@ -128,7 +126,7 @@ class HangingWatch:
 
     async def _in_partitions(self) -> list[_Suspect]:
         old: list[tuple[Replica, OpenTransaction]] = []
-        for number, replica in enumerate(self._replicas(), 1):
+        for number, replica in enumerate(self._node.replicas(), 1):
             old += [(replica, one) for one in open_transactions_of(replica) if one.open_ms >= SUSPECT_MS]
             if number % AT_ONCE == 0:
                 await asyncio.sleep(0)
@@ -182,7 +180,7 @@ class HangingWatch:
                 unanswered.append(refused.message)
                 return HangingList([], 0)
 
-        brokers = sorted(self._context.image().brokers.items()) if self._has_topic.is_set() else []
+        brokers = sorted(self._node.image.brokers.items()) if self._has_topic.is_set() else []
         unanswered += [f"broker {broker_id} is fenced" for broker_id, broker in brokers if broker.fenced]
         parts = await asyncio.gather(*(ask(broker_id) for broker_id, broker in brokers if not broker.fenced))
         first = [one for part in parts for one in part.first]

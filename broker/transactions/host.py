@@ -14,8 +14,9 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.configuration.part_settings import TransactionSettings
 from broker.controller.producer_ids import ProducerIds
 from broker.coordination.effects import Call, Now
-from broker.coordination.host import CoordinatorHost, HostContext, internal_topic
+from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.shard import not_coordinator
+from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.replication.replica import Replica
@@ -55,7 +56,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
     """Used on the node's loop. `calls` describes the requests."""
 
     def __init__(
-        self, context: HostContext, settings: TransactionSettings, calls: BrokerCalls, producer_ids: ProducerIds
+        self, node: NodeContext, settings: TransactionSettings, calls: BrokerCalls, producer_ids: ProducerIds
     ) -> None:
         configs: dict[str, object] = {
             "segment.bytes": settings.topic_segment_bytes,
@@ -69,7 +70,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
             replicas=settings.topic_replication_factor,
             configs=configs,
         )
-        super().__init__(context, topic, TransactionShard.events)
+        super().__init__(node, topic, TransactionShard.events)
         self.settings = settings
         self.counts = Counter[str]()
         """Transactions that this process has ended: `committed`, `aborted`, and of those `timed_out`."""
@@ -83,7 +84,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
 
     def _new_shard(self, replica: Replica) -> TransactionShard:
         core = TransactionCoordinator(self.settings, self._producer_ids.allocate_now)
-        return TransactionShard(replica, core, self._context, self._calls, self.counts)
+        return TransactionShard(replica, core, self._node, self._calls, self.counts)
 
     def _on_loaded(self, shard: TransactionShard, seconds: float) -> None:
         if count := len(shard.core.transactions):
@@ -101,7 +102,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
 
     async def make_topic(self) -> None:
         """Also raises RefusedError(UNSUPPORTED_VERSION) if the cluster must be upgraded first."""
-        check_transactions(self._image())
+        check_transactions(self._node.image)
         await super().make_topic()
 
     async def call_coordinator(self, transactional_id: str, call: BrokerCall[Answer]) -> Answer:
@@ -119,7 +120,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
 
     async def add_partitions(self, asked: AddPartitions) -> Membership:
         """The caller has found the partitions in its image."""
-        epoch, image = self._shard_of(asked.transactional_id).leader_epoch, self._image()
+        epoch, image = self._shard_of(asked.transactional_id).leader_epoch, self._node.image
         for one in asked.partitions:
             if image.partition(one.topic_id, one.partition) is None:  # its marker would be left out, as if deleted
                 reason = f"the coordinator does not know {one.topic}-{one.partition}: try again"

@@ -5,15 +5,15 @@ and a new topic of the same name gets none (S17).
 """
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.transaction import COMMITTED, Transaction, TransactionPartition
-from metadata.image import Image
+from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
 
@@ -30,20 +30,18 @@ _Share = dict[TransactionPartition, MarkedPartition]
 class MarkerDelivery:
     """The markers of one transaction, from one coordinator."""
 
-    def __init__(
-        self, transaction: Transaction, coordinator_epoch: int, calls: BrokerCalls, image: Callable[[], Image]
-    ) -> None:
+    def __init__(self, transaction: Transaction, coordinator_epoch: int, calls: BrokerCalls, node: NodeContext) -> None:
         self._transaction = transaction
         self._marker = Marker(*transaction.producer, transaction.state in COMMITTED, coordinator_epoch)
         self._calls = calls
-        self._image = image
+        self._node = node
         self._report_s: float | None = asyncio.get_running_loop().time() + REPORT_AFTER_S
 
     async def run(self) -> None:
         await self._deliver(sorted(self._transaction.partitions))
 
     async def _deliver(self, partitions: list[TransactionPartition]) -> None:
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
         while shares := self._by_leader(partitions):
             if len(shares) > 1:
                 await asyncio.gather(*(self._deliver(list(share)) for share in shares.values()))
@@ -53,11 +51,10 @@ class MarkerDelivery:
                 return
             self._report_if_late(failures)
             partitions = list(failures)
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            await backoff.pause()
 
     def _by_leader(self, partitions: list[TransactionPartition]) -> dict[int | None, _Share]:
-        image = self._image()
+        image = self._node.image
         shares: dict[int | None, _Share] = {}
         for one in partitions:
             if (state := image.partition(one.topic_id, one.partition)) is not None:

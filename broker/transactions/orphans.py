@@ -10,9 +10,9 @@ from uuid import UUID
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
-from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.directory import TransactionDirectory
@@ -43,13 +43,13 @@ class Orphans:
 
     def __init__(
         self,
-        context: HostContext,
+        node: NodeContext,
         directory: TransactionDirectory,
         participant: Participant,
         calls: BrokerCalls,
         watch: HangingWatch,
     ) -> None:
-        self._context = context
+        self._node = node
         self._directory = directory
         self._participant = participant
         self._watch = watch
@@ -78,7 +78,7 @@ class Orphans:
         return found.first_offset
 
     def _find(self, asked: AbortOrphan) -> tuple[Replica, OpenTransaction]:
-        replica = self._context.replica(asked.topic_id, asked.partition)
+        replica = self._node.replica(asked.topic_id, asked.partition)
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{replica.name} has another leader: try again")
         for one in replica.log.open_transactions():
@@ -92,7 +92,7 @@ class Orphans:
 
     async def _check_has_no_owner(self, asked: AbortOrphan) -> None:
         try:  # an empty change passes through the quorum's log: after it, the image has no former coordinator
-            await self._context.admin(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
+            await self._node.admin(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
         except (RefusedError, OutcomeUnknownError):
             raise _in_doubt_error("the metadata quorum does not confirm the coordinators") from None
         found = await self._directory.unfinished_of([asked.producer_id])

@@ -10,10 +10,10 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from broker.calls.broker_calls import BrokerCalls
-from broker.coordination.host import HostContext
 from broker.errors import OutcomeUnknownError, read_only_error
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
 from broker.groups.offsets import ChangeResult, Codes, OffsetsToCommit
+from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
 from broker.producer import Producer
 from broker.purgatory import Completion, Outcome
@@ -34,11 +34,9 @@ MARKERS_AT_ONCE: Final = 100
 class Participant:
     """Used on the node's loop."""
 
-    def __init__(
-        self, context: HostContext, transactions: TransactionHost, groups: GroupHost, calls: BrokerCalls
-    ) -> None:
-        self.first_sequences = FirstSequences(context.shards.clock)
-        self._context = context
+    def __init__(self, node: NodeContext, transactions: TransactionHost, groups: GroupHost, calls: BrokerCalls) -> None:
+        self.first_sequences = FirstSequences(node.clock)
+        self._node = node
         self._transactions = transactions
         self._groups = groups
         self._guards: WeakValueDictionary[tuple[Replica, int], Guard] = WeakValueDictionary()
@@ -67,7 +65,7 @@ class Participant:
         if not named:
             return found
         try:
-            check_transactions(self._context.image())
+            check_transactions(self._node.image)
             membership = await self._transactions.call_coordinator(
                 transactional_id, AddPartitions(transactional_id, producer, tuple(named), verify_only=not adds)
             )
@@ -118,7 +116,7 @@ class Participant:
 
     async def write_markers(self, asked: WriteMarkers) -> list[int]:
         """Append all markers, then wait until they are committed; a leader epoch of -1 is not checked."""
-        check_transactions(self._context.image())
+        check_transactions(self._node.image)
         outcomes: list[ErrorCode | asyncio.Future[ErrorCode]] = []
         for partitions in runs(asked.partitions, MARKERS_AT_ONCE):
             if outcomes:
@@ -129,7 +127,7 @@ class Participant:
     def _write_marker(self, asked: WriteMarkers, partition: MarkedPartition) -> NowOrLater[ErrorCode]:
         marker = asked.marker
         try:
-            replica = self._context.replica(partition.topic_id, partition.partition)
+            replica = self._node.replica(partition.topic_id, partition.partition)
             if not replica.is_leader or partition.leader_epoch not in (NO_EPOCH, replica.leader_epoch):
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
             owner = self._groups.shard_at(partition.partition) if replica.topic == OFFSETS_TOPIC else replica
@@ -146,7 +144,7 @@ class Participant:
             guard.has_seen_marker = True
 
     def _when_committed(self, replica: Replica, offset: int) -> asyncio.Future[ErrorCode]:
-        future: asyncio.Future[ErrorCode] = self._context.shards.loop.create_future()
+        future: asyncio.Future[ErrorCode] = self._node.loop.create_future()
 
         def complete(completion: Completion) -> None:
             if future.done():
@@ -156,7 +154,5 @@ class Participant:
             else:
                 future.set_result(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-        self._context.shards.purgatory.wait(
-            replica.safe_key, offset + 1, timeout_ms=REPLICAS_WAIT_MS, complete=complete
-        )
+        self._node.purgatory.wait(replica.safe_key, offset + 1, timeout_ms=REPLICAS_WAIT_MS, complete=complete)
         return future

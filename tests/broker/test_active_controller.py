@@ -2,14 +2,15 @@
 
 import asyncio
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from broker.controller.active_controller import ActiveController
-from broker.metrics import BrokerCounts
 from kraft.status import RoleChange
 from metadata.image import Image
+from tests.broker.stand_in_node import stand_in_node
 
 ME = 1
 
@@ -63,16 +64,8 @@ class Clock:
 @pytest.fixture
 async def world():
     quorum, turns, clock = Quorum(), Turns(), Clock()
-    active = ActiveController(
-        quorum,  # type: ignore[arg-type] # a part of it
-        turns,  # type: ignore[arg-type] # a part of it
-        node_id=ME,
-        image=lambda: Image.empty("a-cluster"),
-        clock=clock,  # type: ignore[arg-type] # a part of it
-        new_id=lambda: pytest.fail("nothing is created"),
-        on_bug=lambda error: pytest.fail(repr(error)),
-        counts=BrokerCounts(),
-    )
+    machine = SimpleNamespace(new_id=lambda: pytest.fail("nothing is created"))
+    active = ActiveController(stand_in_node(broker_id=ME, quorum=quorum, clock=clock, machine=machine), turns)
     running = asyncio.ensure_future(active.run())
     yield quorum, turns, clock
     running.cancel()

@@ -64,7 +64,7 @@ async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(clust
     node = cluster.members[1].node
     for _ in range(2):
         await node.calls.call(2, Echo(b"newer"))
-    earlier_connection = BrokerCalls(node.groups._context, tls=lambda: None)
+    earlier_connection = BrokerCalls(node)
     with pytest.raises(RefusedError, match="overtaken"):
         await earlier_connection.call(2, Echo(b"late"))
     await earlier_connection.close()
@@ -94,5 +94,5 @@ async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cu
     cut.clear()
     with pytest.raises(RefusedError, match="as asked"):
         await calls.call(2, Echo(b"refuse"))
-    await calls._links[2].connecting
+    await calls._links[2]._connecting
     assert (b"c", 3) == (await calls.call(2, Echo(b"c")), len(relayed))

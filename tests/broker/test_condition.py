@@ -25,7 +25,9 @@ def quorum_with(*connected: int) -> SimpleNamespace:
 def test_a_link_is_reported_once_its_state_has_lasted() -> None:
     clock, quorum = ManualClock(), quorum_with(2)
     image = SimpleNamespace(brokers={1: None, 2: None, 3: None}, cluster_metadata_version=3)
-    condition = Condition(1, image=lambda: image, quorum=quorum, session=ControllerSession(6000), clock=clock)
+    condition = Condition(
+        SimpleNamespace(broker_id=1, image=image, quorum=quorum, clock=clock), ControllerSession(6000)
+    )
 
     def after(ms: int, *connected: int) -> BrokerReport:
         quorum.connected_ids = frozenset(connected)
@@ -44,14 +46,8 @@ def test_a_link_is_reported_once_its_state_has_lasted() -> None:
 def test_a_full_disk_is_reported_from_metadata_version_4_on_and_always_in_the_own_view() -> None:
     disks = (FullDisk(broker_id=1, path="/data", free_bytes=0),)
     image = SimpleNamespace(brokers={1: None}, cluster_metadata_version=3)
-    condition = Condition(
-        1,
-        image=lambda: image,
-        quorum=quorum_with(),
-        session=ControllerSession(6000),
-        clock=ManualClock(),
-        full_disks=lambda: disks,
-    )
+    node = SimpleNamespace(broker_id=1, image=image, quorum=quorum_with(), clock=ManualClock())
+    condition = Condition(node, ControllerSession(6000), full_disks=lambda: disks)
     assert (BrokerReport(), disks) == (condition.report(), condition.view().full_disks)
     image.cluster_metadata_version = 4
     assert BrokerReport(full_disks=disks, disk_percent=0) == condition.report()

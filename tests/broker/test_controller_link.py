@@ -26,6 +26,7 @@ from metadata.requests import (
     Envelope,
     SetMetadataVersionRequest,
 )
+from tests.broker.stand_in_node import stand_in_node
 from tests.metadata.world import World
 from wire.errors import ErrorCode, RefusedError
 
@@ -72,7 +73,7 @@ def link(
         raise AssertionError("a request to this node")
 
     handle = handle_here or unexpected
-    return ControllerLink(quorum, broker_id=2, image=lambda: image, handle_here=handle)  # type: ignore[arg-type] # a part of it
+    return ControllerLink(stand_in_node(broker_id=2, quorum=quorum, image=image), handle)
 
 
 async def test_a_request_goes_to_the_leader_over_the_peer_link() -> None:

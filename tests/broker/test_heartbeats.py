@@ -2,7 +2,6 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
 from uuid import UUID
 
 from broker.controller.controller_session import ControllerSession
@@ -12,8 +11,9 @@ from broker.disks.proofs import Proofs
 from broker.errors import OutcomeUnknownError
 from metadata.answers import AdminAnswer, Done, HeartbeatAnswer, PartitionRefusal, PartitionsChanged
 from metadata.broker_reports import BrokerReport
-from metadata.image import Endpoint, Image
+from metadata.image import Endpoint
 from metadata.requests import LostReplicasRequest, RegistrationRequest
+from tests.broker.stand_in_node import stand_in_node
 from wire.errors import ErrorCode
 
 TOPIC = UUID(int=7)
@@ -58,20 +58,13 @@ def heartbeats(link: FakeLink) -> Heartbeats:
         peer=Endpoint("127.0.0.1", 2),
         clean_shutdown=True,
     )
+    node = stand_in_node(quorum=FakeQuorum(), config=SimpleNamespace(broker_heartbeat_interval_ms=100))
     return Heartbeats(
-        cast("Any", link),
-        cast("Any", FakeQuorum()),
-        Registration(
-            registration,
-            link=cast("Any", link),
-            quorum=cast("Any", FakeQuorum()),
-            directories=cast("Any", SimpleNamespace(proofs=Proofs(UUID(int=1)), logs=list)),
-            image=lambda: Image.empty("cluster"),
-        ),
+        node,
+        link,
+        Registration(node, registration, link, SimpleNamespace(proofs=Proofs(UUID(int=1)), logs=list)),
         session=ControllerSession(SESSION_TIMEOUT_MS),
         report=BrokerReport,
-        interval_ms=100,
-        image=lambda: Image.empty("cluster"),
         missing_replicas=list,
         has_no_disk=lambda: False,
         on_registered=lambda _: None,

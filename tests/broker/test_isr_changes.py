@@ -4,12 +4,14 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from uuid import UUID
 
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.errors import OutcomeUnknownError
 from metadata.answers import AdminAnswer, PartitionRefusal, PartitionsChanged
 from metadata.requests import AdminRequest, AlterPartitionRequest, InSyncReplicasChange
+from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
@@ -80,9 +82,8 @@ async def changes(
     controller: Controller, *leaders: Leader, check_interval_s: float = 1_000
 ) -> AsyncIterator[InSyncReplicasChanges]:
     controller.leaders = {leader.partition: leader for leader in leaders}
-    found = InSyncReplicasChanges(
-        controller, broker_id=1, broker_epoch=lambda: 10, led=lambda: leaders, check_interval_s=check_interval_s
-    )
+    config = SimpleNamespace(replica_lag_time_max_ms=2000 * check_interval_s)
+    found = InSyncReplicasChanges(stand_in_node(admin=controller, broker_epoch=10, config=config), lambda: leaders)
     task = asyncio.create_task(found.run())
     try:
         yield found

@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -49,7 +50,7 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader
         handover = three.nodes[leader].handover
-        handover._admin = refuse
+        handover._node = SimpleNamespace(image=handover._node.image, admin=refuse)
         await handover.relieve()
         assert 1 == await three.send(topic_id, b"b")
         assert leader == three.state(topic_id).leader
@@ -68,7 +69,7 @@ async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resi
         async def elect(_request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
             return Done(index=0)
 
-        handover._admin = elect
+        handover._node = SimpleNamespace(image=handover._node.image, admin=elect)
         relief = asyncio.create_task(handover.relieve())
         await until(lambda: replica._holds_writes)
         for _ in range(10):

@@ -10,6 +10,7 @@ from broker.producer import EPOCH_MAX, Producer
 from broker.replication.replica import ACKS_ALL
 from metadata.answers import ProducerIdsAllocated
 from tests.broker.nodes import leader_on, ready, values
+from tests.broker.stand_in_node import stand_in_node
 from tests.clusters import RealCluster, create
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
@@ -36,9 +37,8 @@ class Quorum:
         return ProducerIdsAllocated(index=1, first_producer_id=first, count=self.count)
 
     def ids(self, broker_epoch=77):
-        return ProducerIds(
-            self.admin, broker_id=1, broker_epoch=lambda: broker_epoch, next_producer_id=lambda: self.next_producer_id
-        )
+        self.node = stand_in_node(admin=self.admin, broker_epoch=broker_epoch, image=self)
+        return ProducerIds(self.node)
 
 
 async def test_concurrent_callers_share_one_request_and_get_an_id_each():
@@ -58,7 +58,7 @@ async def test_more_callers_than_a_block_has_ids_get_an_id_each():
     ids = quorum.ids()
     producers = await asyncio.gather(*(ids.allocate() for _ in range(20)))
     assert 20 == len({producer.producer_id for producer in producers})
-    await ids.close()
+    await ids._node.tasks.close()
 
 
 async def test_the_next_block_is_requested_before_the_last_is_empty():
@@ -70,7 +70,7 @@ async def test_the_next_block_is_requested_before_the_last_is_empty():
     assert [Producer(901 + index, 0) for index in range(99)] == [await ids.allocate() for _ in range(99)]
     quorum.gate.set()
     assert Producer(1000, 0) == await ids.allocate()
-    await ids.close()
+    await ids._node.tasks.close()
 
 
 async def test_the_rest_of_a_block_is_not_used_after_a_restart():
@@ -107,7 +107,7 @@ async def test_a_failed_prefetch_fails_no_caller():
     await ids.allocate()
     quorum.failures.append(RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "no leader"))
     assert Producer(1, 0) == await ids.allocate()
-    await ids.close()
+    await ids._node.tasks.close()
 
 
 async def test_a_caller_that_times_out_or_is_cancelled_does_not_affect_others():
@@ -138,10 +138,10 @@ async def test_a_node_that_stops_cancels_its_request():
     quorum.gate.clear()
     call = asyncio.create_task(ids.allocate())
     await asyncio.sleep(0)
-    await ids.close()
+    await ids._node.tasks.close()
     with pytest.raises(asyncio.CancelledError):
         await call
-    await ids.close()
+    await ids._node.tasks.close()
 
 
 async def test_a_known_producer_gets_its_next_epoch_without_a_request():

@@ -9,6 +9,7 @@ from broker.calls import record_links
 from broker.calls.messages import BrokerCall
 from broker.calls.record_links import NoLinkError, RecordLinks
 from broker.errors import OutcomeUnknownError
+from kraft.background.tasks import Tasks
 from metadata.image import OPERATIONS_METADATA_VERSION
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -30,7 +31,7 @@ class Pair:
         self.bugs, self.opened, self.accepted, self.begun, self.cancelled = [], [], [], [], []
         self.is_reachable, self.backlog_bytes = True, 0
         self.links, self.callee = (
-            RecordLinks(SimpleNamespace(broker_id=one, on_bug=self.bugs.append), ReceiveBuffers(0), self._connect)
+            RecordLinks(SimpleNamespace(broker_id=one, tasks=Tasks(self.bugs.append)), ReceiveBuffers(0), self._connect)
             for one in (1, 2)
         )
         self.callee.incoming.serve(Echo, self._echo)
@@ -146,7 +147,7 @@ async def test_a_broker_that_is_away_or_of_an_earlier_release_gets_nothing(pair,
     pair.is_reachable = True
     with pytest.raises(NoLinkError):
         await pair.call(b"not waiting for the next attempt")
-    await pair.links._links[2].connecting
+    await pair.links._links[2]._connecting
     assert (b"b", [b"b"]) == (await pair.call(b"b"), pair.begun)
 
 

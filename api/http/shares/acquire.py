@@ -265,4 +265,4 @@ class _Acquisition:
                 await shares.ask_leader(broker_id, GiveBackJobs(self.group_id, jobs.partition, jobs.lock_id), GRACE_S)
 
         for broker_id, jobs in zip(self._holders, self.jobs, strict=True):
-            shares.start_task(give_back(broker_id, jobs))
+            shares.tasks.start(give_back(broker_id, jobs), "return of jobs")

@@ -38,6 +38,7 @@ from broker.schemas.client import SchemaClient
 from broker.schemas.coordinator import NoLog, RegistryCoordinator
 from broker.schemas.worker_process import WorkerProcess
 from broker.traffic_history import TrafficHistory
+from kraft.background.tasks import Tasks
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
 from logstore.log_answers import (
@@ -249,19 +250,15 @@ class FakeNode:
         self.is_in_service = True
         self.clock = SystemClock()
         self.replication_tls = None
-        hosts = SimpleNamespace(broker_id=broker_id, on_bug=self.fail)
-        self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(hosts, ReceiveBuffers(0), self._link))
+        self.tasks = Tasks(self.fail)
+        self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
         self.transactions = SimpleNamespace(has_topic=False)
-        self.schemas = SchemaClient(RegistryCoordinator(NoLog(), WorkerProcess("registry"), now_ms=lambda: 0).answer)
+        registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
+        self.schemas = SchemaClient(registry.answer, self.tasks)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []
-        self.producer_ids = ProducerIds(
-            self.admin,
-            broker_id=broker_id,
-            broker_epoch=lambda: self.image.brokers[broker_id].epoch,
-            next_producer_id=lambda: self.image.next_producer_id,
-        )
+        self.producer_ids = ProducerIds(self)
         self.replica_failures: list[Exception | None] = []
         """Raised by `replica()`, one a call; None: not this time."""
         self.append_failures: list[Exception] = []

@@ -192,6 +192,6 @@ async def test_a_forwarded_read_has_the_errors_of_the_leader_and_a_long_poll_del
     beyond = [await nodes.fetch(topic, 0, "offset=7", node=node) for node in (LEADER, OTHER)]
     assert (416, beyond[0].body) == (beyond[1].status, beyond[1].body)
     polling = asyncio.ensure_future(nodes.fetch(topic, 0, "offset=0&timeout=30000", node=OTHER))
-    await until(lambda: nodes.cluster.members[LEADER].node.calls.records.incoming._tasks)
+    await until(lambda: nodes.cluster.members[LEADER].node.calls.records.incoming._calls)
     assert 200 == (await together(nodes, OTHER, [post(topic, "awaited")]))[0][0]
     assert ["awaited"] == [one["value"]["data"] for one in (await polling).body["records"]]

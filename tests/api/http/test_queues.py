@@ -267,7 +267,7 @@ async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nod
     queue = await HttpQueue(nodes).create(*"ab", replicas=2)
     await queue.acknowledge("accept", await queue.acquire())
     former = leader_queue(queue)
-    successor = next(one for one in queue.topic.partitions[0].replicas if one != former._context.host.broker_id)
+    successor = next(one for one in queue.topic.partitions[0].replicas if one != former._context.node.broker_id)
     named = [{"topic_name": queue.name, "partition_id": 0}]
     election = {"election": "DESIGNATED", "partitions": named, "leader_id": successor}
     await nodes("POST", f"{C}/partitions:elect-leaders", json=election)

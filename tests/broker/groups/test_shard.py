@@ -8,9 +8,7 @@ from uuid import UUID
 import pytest
 
 from broker.async_purgatory import AsyncPurgatory
-from broker.clock import SystemClock
 from broker.configuration.part_settings import GroupSettings
-from broker.coordination.shard import ShardContext
 from broker.groups.classic.member import Joining
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record
@@ -18,6 +16,7 @@ from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
 from tests.broker.groups.conversation import image_with
+from tests.broker.stand_in_node import stand_in_node
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.record_batch import build_batch, iterate_batches, stamp
@@ -74,15 +73,16 @@ class Driven:
         self.purgatory = AsyncPurgatory(loop)
         self.log = LogInMemory(self.purgatory)
         self.settings = GroupSettings(**({"initial_rebalance_delay_ms": 0} | settings))
-        self.context = ShardContext(clock=SystemClock(), purgatory=self.purgatory, loop=loop)
+        self.context = stand_in_node(purgatory=self.purgatory, image=image_with(t=1))
+        self.turn = asyncio.Lock()
         self.shard = self.new_shard()
         self._ids = itertools.count(1)
 
     def new_shard(self) -> GroupShard:
-        return GroupShard(self.log, self.context, self.settings, lambda: image_with(t=1))
+        return GroupShard(self.log, self.context, self.settings)
 
     async def load(self) -> "Driven":
-        await self.shard.load()
+        await self.shard.load(self.turn)
         return self
 
     def commit(self, offset: int, *, group_id: str = "g"):
@@ -178,7 +178,7 @@ async def test_a_member_that_disconnects_while_it_joins_is_removed(driven):
 async def test_a_new_leader_loads_the_whole_log_before_it_answers():
     driven = Driven()
     driven.log.append_now(build_batch([(*offset_record("g", T0, CommittedOffset(5)), (), 0)]), acks=-1)
-    loading = asyncio.create_task(driven.shard.load())
+    loading = asyncio.create_task(driven.shard.load(driven.turn))
     await asyncio.sleep(0.01)  # sleeps: nothing may happen
     assert not driven.shard.is_loaded
     driven.log.commit()
@@ -209,7 +209,7 @@ async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_ba
     driven.log.commit()
     assert {ErrorCode.NONE} == set((await answer).values())
     again = driven.new_shard()
-    await again.load()
+    await again.load(driven.turn)
     assert 400 == len(again.core.offsets.committed("g"))
     again.resign()
 
@@ -266,7 +266,7 @@ async def test_shards_read_their_logs_in_turns(driven):
         shard = driven.new_shard()
         shard.replica = SimpleNamespace(**vars(driven.log), earliest_offset=0, name=name)
         shard.replica.fetch_now = lambda *wanted, **how: (turns.append(name), fetch_now(*wanted, **how))[1]
-        await shard.load()
+        await shard.load(driven.turn)
         assert shard.is_loaded
 
     await asyncio.gather(load("a"), load("b"))

@@ -19,6 +19,7 @@ from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
+from kraft.background.tasks import Tasks
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
@@ -64,7 +65,8 @@ class TestBroker:
         self.in_service: dict[int, int] = {n: 10 * n for n in range(1, 6)}
         self.listener = FetchListener(self._held)
         self.throttle = ReplicationThrottle()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._bugs: list[BaseException] = []
+        self._tasks = Tasks(self._bugs.append)
         loop = asyncio.get_running_loop()
         self._pool = ThreadPoolExecutor(SYNC_THREADS)
         flusher = Flusher(submit=self._pool.submit, post=loop.call_soon_threadsafe, on_failure=lambda _: None)
@@ -95,7 +97,7 @@ class TestBroker:
             secret=bytes,
             bounds=FetchingSettings(**({"reconnect_ms": 20} | settings)),
         )
-        self.fetchers = Fetchers(fetching, self.run)
+        self.fetchers = Fetchers(fetching, self._tasks)
 
     def replica(self, partition: int = 0, **config: Any) -> Replica:
         key = (TOPIC_ID, partition)
@@ -136,24 +138,16 @@ class TestBroker:
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, "not here")
         return replica
 
-    def run(self, work: Any, name: str) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work, name=name)
-        self._tasks.append(task)
-        return task
-
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        ended = await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
         await self.listener.close()
         for key in list(self.replicas):
             self.fetchers.unfollow(key)
         self.purgatory.close()
         self.directory.close()
         self._pool.shutdown()
-        failures = [one for one in ended if isinstance(one, Exception)]
-        if failures:
-            raise failures[0]
+        if self._bugs:
+            raise self._bugs[0]
 
 
 def state_of(replicas: Iterable[int], **fields: Any) -> Partition:

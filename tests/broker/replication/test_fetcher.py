@@ -300,7 +300,7 @@ async def test_the_fetcher_of_a_removed_broker_ends_with_its_last_partition(tmp_
         image = Image.empty(CLUSTER_ID)
         two.fetchers.on_image_change(image, Delta(changed_brokers=frozenset((1,))))
         assert [1] == list(two.fetchers._fetchers), "the partitions get their new leaders later"
-        (task,) = two.fetchers._tasks.values()
+        (task,) = two.fetchers._fetching.values()
         two.fetchers.unfollow((TOPIC_ID, 0))
         assert two.fetchers._fetchers
         two.fetchers.unfollow((TOPIC_ID, 1))
