@@ -34,7 +34,7 @@ class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False
     last_leader_epoch: int = -1
     size_bytes: int = 0
     last_crc: int = -1
-    """In a backup, of the last batch: the next backup goes on only if the log still has that batch."""
+    """Of the last batch, or -1 if it is not known. The copy goes on only from a log that still has that batch."""
     leader_epoch: int = 0
     """The partition's at that time; after a take-over, clients that still run must find a higher one."""
 

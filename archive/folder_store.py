@@ -43,6 +43,9 @@ class FolderStore:
         except OSError as error:
             raise StoreError(f"cannot make the folder {self.url}: {error.strerror}") from error
 
+    async def exists(self) -> bool:
+        return await self._run("list", "the files", self._root.is_dir)
+
     async def put(self, key: str, data: Buffer) -> None:
         await self._run("write", key, lambda: self._write(key, data, mode=0o644, publish=Path.replace))
 

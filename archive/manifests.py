@@ -51,6 +51,8 @@ class Manifest(Struct, frozen=True, kw_only=True):
     end_offset: int
     last_leader_epoch: int = -1
     """Of the last batch that was stored; -1 if there was none."""
+    last_crc: int = -1
+    """In a cluster's store, of the batch that ends at `end_offset`; -1 if it is not known or was compacted."""
     pages: tuple[Entry, ...] = ()
     objects: tuple[Entry, ...] = ()
 

@@ -320,7 +320,7 @@ class Reconciler:
         """Let a new leader's log start at the store's end if it does not continue there; False if the disk refuses."""
         stored = self._image.remote.partition(*replica.key)
         try:
-            if is_overruled(replica.log, stored):
+            if is_overruled(replica.log, self._image.remote):
                 replica.start_at_stored_end(stored.next_offset, start_offset=stored.start_offset)
         except (OSError, RefusedError) as error:
             replica.abandon()

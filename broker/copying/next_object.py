@@ -10,6 +10,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from archive.objects import StoredObject, build_object
+from broker.replication.stored_records import CopyEnd, is_same_batch
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ async def read_next_object(
 
 async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool:
     batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
-    return batch is not None and (batch.next_offset, batch.partition_leader_epoch, batch.crc) == (end_offset, *last)
+    return batch is not None and is_same_batch(batch, CopyEnd(end_offset, *last))
 
 
 async def _read(

@@ -309,6 +309,7 @@ def _with_records(copy: TopicCopy, image: Image, answered: set[Key]) -> TopicCop
                 end_offset=stored.next_offset,
                 last_leader_epoch=stored.last_leader_epoch if stored.has_records else -1,
                 size_bytes=stored.size_bytes if stored.has_records else 0,
+                last_crc=image.remote.last_crc(topic.topic_id, index),
                 leader_epoch=state.leader_epoch,
             )
         )

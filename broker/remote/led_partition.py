@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from archive.manifests import Entry
 from broker.remote.context import RemoteContext
 from broker.replication.replica import Replica
+from broker.replication.stored_records import CopyEnd, continues, stored_end
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
 from metadata.remote.remote_state import StoredPartition
@@ -32,6 +33,8 @@ class LedPartition:
     waiting_bytes: int = 0
     """As last measured."""
     _position: tuple[int, int, int] = field(default=(-1, 0, 0), init=False)
+    _continued: tuple[CopyEnd, int] | None = field(default=None, init=False)
+    """The store's end from which the log was last seen to go on, and the log's generation at that time."""
 
     @property
     def log(self) -> PartitionLog:
@@ -49,6 +52,16 @@ class LedPartition:
     def check_current(self) -> None:
         if not self.is_current:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker no longer stores {self.log.name}")
+
+    def continues_store(self) -> bool:
+        """Whether the log goes on from the stored records (R2); raises KAFKA_STORAGE_ERROR.
+
+        This is asked every second and reads a batch, so a positive answer is kept until the store's end moves.
+        """
+        compared = stored_end(self.context.image.remote, self.log), self.log.generation
+        if self._continued != compared and continues(self.log, compared[0]):
+            self._continued = compared
+        return self._continued == compared
 
     def measure(self) -> None:
         """Update `waiting_bytes`; raises as `bytes_from`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from metadata.image import EPOCH_STEP
 from metadata.remote.remote_changes import NewStart, StorePartitions
 from metadata.remote.topic_rules import is_stored
 
@@ -52,7 +53,8 @@ class RemoteStorage:
             self.service.on_image_change(image, delta)
 
     def report(self) -> StoreReport | None:
-        return self.service.report() if self.is_used else None
+        has_forgotten = self._service is not None and self._service.forgotten.trouble is not None
+        return self.service.report() if self.is_used or has_forgotten else None
 
     def waiting_bytes(self, replica: Replica) -> int:
         """Of a stored partition that this broker leads: what the store does not have yet."""
@@ -71,10 +73,16 @@ class RemoteStorage:
     def stored(self, log: PartitionLog) -> StoredPartition:
         return self._context.node.image.remote.partition(log.topic_id, log.partition)
 
+    def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
+        may_be_recovered = leader_epoch >= EPOCH_STEP
+        return may_be_recovered and bool(self._context.node.config.remote.url) and self.service.forgotten.watch(log)
+
     def read(self, wanted: StoredRead) -> StoredSlice:
+        self.service.forgotten.check_readable(wanted.log)
         return self.service.reads.read(wanted)
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
+        self.service.forgotten.check_readable(log)
         return await self.service.searches.find_timestamp(log, timestamp_ms)
 
     async def newest_ms(self, log: PartitionLog) -> int:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from broker.remote.checkpoints import Checkpoints
 from broker.remote.context import RemoteContext
+from broker.remote.forgotten import ForgottenRecords
 from broker.remote.index_files import IndexFiles
 from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
@@ -32,12 +33,14 @@ class StoreService:
         self.producers = ProducerSnapshots(context, tasks)
         self.leaders = Leaders(context, self.ownership, index, tasks)
         self.checkpoints = Checkpoints(context, self.ownership, self.leaders, tasks)
+        self.forgotten = ForgottenRecords(context, self.ownership)
         self._checkpoint = context.image.remote.checkpoint
         self._was_used = False
         tasks.start(self.ownership.run(is_used), "ownership of the store")
         tasks.start(self.leaders.run(is_used), "stored partitions")
         tasks.start(self.leaders.commits.run(), "commits of manifests")
         tasks.start(self.checkpoints.run(is_used), "checkpoints")
+        tasks.start(self.forgotten.run(), "search for forgotten records")
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         was_used, self._was_used = self._was_used, self._is_used()
@@ -49,6 +52,8 @@ class StoreService:
             self._checkpoint = image.remote.checkpoint
             self.checkpoints.on_checkpoint()
             self.ownership.look_soon()
+        if delta.remote_changed or delta.changed_configs:
+            self.forgotten.on_image_change()
         if delta.deleted_topics or delta.changed_brokers:
             self.producers.forget_closed()
 
@@ -61,6 +66,8 @@ class StoreService:
     def report(self) -> StoreReport:
         """A store that the node does not use explains its other troubles."""
         troubles = [*self.leaders.troubles(), *self.checkpoints.troubles.values()]
+        if (forgotten := self.forgotten.trouble) is not None:
+            troubles.append(forgotten)
         if self.ownership.trouble is not None:
             troubles = [f"nothing is stored and no disk is freed: {self.ownership.trouble}"]
         if self.reads.trouble is not None:

@@ -9,17 +9,16 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, PartitionCopy, TopicCopy, is_adoptable, read_checkpoint
-from archive.names import parse_key, partition_prefix
+from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable, read_checkpoint
 from broker import steps
 from broker.errors import StoreConflictError
+from broker.remote.adoption import adoption_of
 from broker.remote.checkpoints import announce, publish
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
 from broker.remote.ownership import Ownership
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.image import EPOCH_STEP, Topic
-from metadata.remote.remote_changes import AdoptPartitions
-from metadata.remote.remote_state import UNKNOWN_NEWEST_MS, CheckpointToken, StoredPartition
+from metadata.image import Topic
+from metadata.remote.remote_state import CheckpointToken
 from metadata.remote.topic_rules import CLEANUP_POLICY, STORAGE_ENABLE, is_stored
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
 from metadata.topic_configs import in_force
@@ -93,12 +92,9 @@ class TakeOver:
         if topic is not None and (changes := self._missed_settings(topic, copy, choices)):
             await admin(AlterConfigsRequest(name=topic.name, changes=changes), timeout_s=COMMIT_TIMEOUT_S)
         known_count = 0 if topic is None else len(topic.partitions)
-        for some in steps.runs(enumerate(copy.partitions), MAX_CHANGES_PER_COMMAND):
-            partitions = {at: _as_stored(copy, at, one, has_log=at < known_count) for at, one in some}
-            next_producer_id = checkpoint.next_producer_id + PRODUCER_ID_STEP
-            await context.commit(
-                AdoptPartitions(topic_id=copy.topic_id, partitions=partitions, next_producer_id=next_producer_id)
-            )
+        store, next_producer_id = self._ownership.store, checkpoint.next_producer_id + PRODUCER_ID_STEP
+        for some in steps.runs(range(len(copy.partitions)), MAX_CHANGES_PER_COMMAND):
+            await context.commit(await adoption_of(context, store, copy, some, next_producer_id=next_producer_id))
         if topic is None:
             await self._create(copy, choices, validate_only=False)
         elif known_count < len(copy.partitions):
@@ -149,18 +145,3 @@ class TakeOver:
         own = replace(checkpoint, number=number, token=token, cluster_id=image.cluster_id, quorum_id=image.quorum_id)
         await publish(context, self._ownership, own, is_new_store=True)
         return number
-
-
-def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> StoredPartition:
-    named = None if copy.manifest is None else parse_key(partition_prefix(topic.topic_id, partition) + copy.manifest)
-    return StoredPartition(
-        number=0 if named is None else named.number,
-        manifest=copy.manifest,
-        start_offset=copy.start_offset,
-        end_offset=copy.end_offset,
-        last_leader_epoch=copy.last_leader_epoch,
-        size_bytes=copy.size_bytes,
-        local_start_offset=0 if has_log or not is_adoptable(topic) else copy.end_offset,
-        freed_newest_ms=UNKNOWN_NEWEST_MS,
-        first_leader_epoch=copy.leader_epoch + EPOCH_STEP,
-    )

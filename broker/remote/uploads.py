@@ -9,7 +9,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from archive import objects
 from archive.manifests import Entry, Manifest
@@ -21,12 +21,13 @@ from broker.remote.budget import Budget
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
-from broker.replication.stored_records import continues
+from broker.replication.stored_records import CopyEnd, continues, is_as_written, last_batch
 from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
-from metadata.remote.remote_changes import NewManifest
-from metadata.remote.remote_state import StoredPartition
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.remote.remote_changes import NewManifest, NewManifestWithCrc
+from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
 
 MEMORY_BYTES: Final = 32 << 20
 """For the objects under way; building one needs its size once more."""
@@ -82,7 +83,7 @@ def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
         return False
     if log.damaged_from is not None or not led.replica.knows_high_watermark:
         return False
-    if not continues(log, stored.end_offset, stored.last_leader_epoch):
+    if not led.continues_store():
         return True
     is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
     return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
@@ -101,6 +102,36 @@ def _newest_ms(entry: Entry, config: LogConfig, now_ms: int) -> int:
     """As for a segment (S20): the time of the upload replaces a timestamp that is missing or far ahead."""
     is_credible = 0 <= entry.newest_ms <= max(now_ms, entry.stored_ms) + config.message_timestamp_after_max_ms
     return entry.newest_ms if is_credible else entry.stored_ms
+
+
+def _last_crc(led: LedPartition, end_offset: int) -> int:
+    """The CRC of the batch that ends at this offset, if it is one that every replica has in the same form."""
+    led.check_current()
+    batch = last_batch(led.log, end_offset) if end_offset > led.log.log_start_offset else None
+    return batch.crc if batch is not None and batch.next_offset == end_offset and is_as_written(batch) else UNKNOWN_CRC
+
+
+def with_crc(change: NewManifest, last_crc: int, image: Image) -> NewManifest:
+    """The change with the CRC of its last batch, if that is known and every node can read it."""
+    if last_crc == UNKNOWN_CRC or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        return change
+    return NewManifestWithCrc(**asdict(change), last_crc=last_crc)
+
+
+async def later_manifest(files: PartitionFiles, log: PartitionLog, number: int) -> Manifest | None:
+    """A manifest after the one with this number that reaches the log.
+
+    Metadata that was put back from a backup has forgotten its commit. Raises StoreError and KAFKA_STORAGE_ERROR.
+    """
+    keys = [key async for name in files.store.list(files.prefix) if (key := parse_key(name)) is not None]
+    names = [key.name for key in keys if key.number > number and key.name.endswith(FileKind.MANIFEST)]
+    for name in sorted(names, reverse=True)[:LATER_MANIFESTS_TRIED]:
+        with suppress(MissingFileError, DamagedFileError):
+            later = await files.read_manifest(name)
+            end = CopyEnd(later.end_offset, later.last_leader_epoch, later.last_crc)
+            if not log.is_closed and end.offset >= log.log_start_offset and continues(log, end):
+                return later
+    return None
 
 
 class Uploads:
@@ -142,7 +173,7 @@ class Uploads:
         await self._note_oldest(led, name, draft)
         if is_fresh:
             led.copied_clean_end = clean_end
-        return NewManifest(
+        change = NewManifest(
             topic_id=log.topic_id,
             partition=log.partition,
             leader_epoch=led.leader_epoch,
@@ -155,31 +186,17 @@ class Uploads:
             size_bytes=draft.size_bytes,
             is_fresh_copy=is_fresh and not log.config.is_tiered,  # whose start stays: a trim may have moved it
         )
+        return with_crc(change, draft.last_crc, self._context.image)
 
     async def _first_draft(
         self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, *, is_fresh: bool
     ) -> Manifest:
-        if not is_fresh and has_gap(led, stored) and (later := await self._later_manifest(led, files, stored)):
+        if not is_fresh and has_gap(led, stored) and (later := await later_manifest(files, led.log, stored.number)):
             return files.next_manifest(later)
         if stored.manifest is not None and stored.has_records and not is_fresh:
             return replace(await self._index.manifest(led.log.key, stored.manifest), number=stored.number + 1)
         offset = max(led.log.log_start_offset, 0 if is_fresh else stored.next_offset)
         return files.empty_manifest(number=stored.number + 1, offset=offset)
-
-    async def _later_manifest(
-        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition
-    ) -> Manifest | None:
-        """A manifest that reaches the log. Metadata that was put back from a backup has forgotten its commit."""
-        keys = [found async for key in files.store.list(files.prefix) if (found := parse_key(key)) is not None]
-        names = [one.name for one in keys if one.number > stored.number and one.name.endswith(FileKind.MANIFEST)]
-        for name in sorted(names, reverse=True)[:LATER_MANIFESTS_TRIED]:
-            with suppress(MissingFileError, DamagedFileError):
-                later, log = await files.read_manifest(name), led.log
-                if later.end_offset >= log.log_start_offset and continues(
-                    log, later.end_offset, later.last_leader_epoch
-                ):
-                    return later
-        return None
 
     async def _retain(self, led: LedPartition, files: PartitionFiles, draft: Manifest) -> Manifest:
         """The draft without the objects that have expired, if a check is due."""
@@ -214,7 +231,9 @@ class Uploads:
                 built = await self._build(led, draft.end_offset, size_bytes)
                 if built is None:
                     break
+                last_crc = _last_crc(led, built.head.end_offset)
                 draft = await files.append(draft, built, writer, now_ms=self._context.node.machine.clock.wall_ms())
+                draft = replace(draft, last_crc=last_crc)
                 self.uploaded_bytes += built.head.size_bytes
                 del built
             finally:

@@ -397,8 +397,8 @@ class Replica(ReplicaRole):
 
     def may_be_in_store(self, timestamp_ms: int) -> bool:
         """Whether a record at or after this time may be below the log's start."""
-        if not self.log.config.is_tiered:
-            return False
+        if self.awaits_store or not self.log.config.is_tiered:
+            return self.awaits_store
         newest_ms = freed_newest_ms(self.log, self.store.stored(self.log))
         return newest_ms is None or newest_ms >= max(timestamp_ms, 0)
 

@@ -34,6 +34,7 @@ class ReplicaRole:
         "_holds_writes",
         "_leader",
         "_suspicion",
+        "awaits_store",
         "counts",
         "high_watermark_key",
         "log",
@@ -53,6 +54,8 @@ class ReplicaRole:
         """Purgatory key: followers, who wait for the log end."""
         self.on_durable: Callable[[ReplicaRole], None] | None = None
         """Called when a follower's log has been synced."""
+        self.awaits_store = False
+        """Whether the records before this leader's log may be in the store without the metadata knowing it (R4)."""
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
         self._leader: PartitionLeader | None = None
@@ -102,6 +105,8 @@ class ReplicaRole:
     def earliest_offset(self) -> int:
         """The start that clients see, which for a tiered log may be in the store."""
         log = self.log
+        if self.awaits_store and (start_offset := self.store.stored(log).start_offset) < log.log_start_offset:
+            return start_offset
         return earliest_offset(log, self.store.stored(log)) if log.config.is_tiered else log.log_start_offset
 
     @property
@@ -176,6 +181,8 @@ class ReplicaRole:
         self.on_durable = None
         self._holds_writes = False
         self._suspicion.clear()
+        store = self._context.store
+        self.awaits_store = store is not None and store.may_have_forgotten(log, state.leader_epoch)
         self._leader = PartitionLeader(
             broker_id=self._context.broker_id,
             state=state,
@@ -194,6 +201,7 @@ class ReplicaRole:
         if self._leader is None:
             return
         self._leader = None
+        self.awaits_store = False
         lost = self._context.lost_leadership_error(self.name)
         self._context.purgatory.fail(self.high_watermark_key, lost)
         self._context.purgatory.fail(self.log_end_key, lost)

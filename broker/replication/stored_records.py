@@ -9,9 +9,18 @@ from typing import NamedTuple, Protocol
 
 from logstore.log_answers import LogSlice, TimestampOffset
 from logstore.partition_log import PartitionLog
-from metadata.remote.remote_state import StoredPartition
-from wire.errors import RefusedError
-from wire.record_batch import read_header
+from metadata.remote.remote_state import UNKNOWN_CRC, RemoteState, StoredPartition
+from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import RecordBatch, iterate_batches
+from wire.record_filter import delete_horizon_ms
+
+
+class CopyEnd(NamedTuple):
+    """Where the copy of a partition ends, in the cluster's store or in a backup, and with which batch."""
+
+    offset: int
+    leader_epoch: int
+    crc: int
 
 
 class StoredRead(NamedTuple):
@@ -36,10 +45,16 @@ class StoredSlice(NamedTuple):
 
 
 class StoredRecords(Protocol):
-    """All methods but `stored` raise StoreUnavailableError (R4)."""
+    """All methods but the first two raise StoreUnavailableError (R4)."""
 
     def stored(self, log: PartitionLog) -> StoredPartition:
         """What the latest image says."""
+
+    def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
+        """Whether the store may have records before a new leader's log that recovered metadata does not know.
+
+        If so, the store's side finds out, and clears the replica's `awaits_store` when no reader can skip a record.
+        """
 
     def read(self, wanted: StoredRead) -> StoredSlice:
         """Read from the cache, or start the download."""
@@ -66,23 +81,57 @@ def freed_newest_ms(log: PartitionLog, stored: StoredPartition) -> int | None:
     return stored.freed_newest_ms if log.log_start_offset <= stored.local_start_offset else None
 
 
-def continues(log: PartitionLog, end_offset: int, last_leader_epoch: int) -> bool:
-    """Whether the log goes on from stored records with this end; one that starts there or later counts as such."""
-    if log.log_end_offset < end_offset:
+def stored_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
+    """The end of the log's copy by the metadata; its leader epoch is -1 if the store has none of its records."""
+    stored = remote.partition(*log.key)
+    if not stored.has_records:
+        return CopyEnd(stored.next_offset, -1, UNKNOWN_CRC)
+    return CopyEnd(stored.end_offset, stored.last_leader_epoch, remote.last_crc(*log.key))
+
+
+def is_same_batch(batch: RecordBatch, end: CopyEnd) -> bool:
+    """Whether a batch of the log is the last one of a copy. If it is, the two are equal up to there.
+
+    The leader epoch alone does not show that, because a cluster whose directories were put back uses its epochs again.
+    """
+    return (batch.next_offset, batch.partition_leader_epoch, batch.crc) == end
+
+
+def last_batch(log: PartitionLog, end_offset: int) -> RecordBatch | None:
+    """The batch with the offset before `end_offset`; None if compaction has removed it. Raises as `log.read`."""
+    batch = next(iterate_batches(log.read(end_offset - 1, max_bytes=1, upper_offset=log.log_end_offset).data), None)
+    return batch if batch is not None and batch.base_offset < end_offset else None
+
+
+def is_as_written(batch: RecordBatch) -> bool:
+    """Whether the cleaner has not changed the batch. Only then does it have the same CRC on all replicas."""
+    return batch.record_count == batch.last_offset_delta + 1 and delete_horizon_ms(batch) is None
+
+
+def continues(log: PartitionLog, end: CopyEnd) -> bool:
+    """Whether the log goes on from the stored records; a log that starts at their end or later counts as such.
+
+    Raises KAFKA_STORAGE_ERROR.
+    """
+    if log.log_end_offset < end.offset:
         return False
-    if log.log_start_offset >= end_offset or last_leader_epoch < 0:
+    if log.log_start_offset >= end.offset or end.leader_epoch < 0:
         return True
-    if not log.may_have_holes:
-        return log.leader_epochs.epoch_for(end_offset - 1) == last_leader_epoch
+    if end.crc == UNKNOWN_CRC and not log.may_have_holes:
+        return log.leader_epochs.epoch_for(end.offset - 1) == end.leader_epoch
     try:
-        last = read_header(log.read(end_offset - 1, max_bytes=1, upper_offset=log.log_end_offset).data)
-    except RefusedError:
-        return True
-    return last is None or last.base_offset >= end_offset or last.partition_leader_epoch == last_leader_epoch
+        batch = last_batch(log, end.offset)
+    except RefusedError as refused:
+        if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
+            raise
+        return True  # the batch is damaged, and the replica reports that itself (S18)
+    # A batch that the cleaner has changed or removed proves nothing. A compacted log may answer "no" in that doubt,
+    # since it is only copied again. A tiered log that was compacted earlier must not, since it would be set aside.
+    if end.crc != UNKNOWN_CRC and (log.config.compacts or (batch is not None and is_as_written(batch))):
+        return batch is not None and is_same_batch(batch, end)
+    return batch is None or batch.partition_leader_epoch == end.leader_epoch
 
 
-def is_overruled(log: PartitionLog, stored: StoredPartition) -> bool:
+def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
     """Whether a new leader must give up its log, and start at the store's end. A damaged log stays as it is."""
-    if not log.config.is_tiered or log.damaged_from is not None:
-        return False
-    return not continues(log, stored.next_offset, stored.last_leader_epoch if stored.has_records else -1)
+    return log.config.is_tiered and log.damaged_from is None and not continues(log, stored_end(remote, log))

@@ -7,6 +7,7 @@ retention has deleted (R1).
 from collections.abc import Mapping
 from uuid import UUID
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from metadata.answers import Done
@@ -20,11 +21,12 @@ from metadata.remote.remote_changes import (
     ConfirmCheckpoint,
     EndSweeps,
     NewManifest,
+    NewManifestWithCrc,
     NewStart,
     SeeStore,
     StorePartitions,
 )
-from metadata.remote.remote_state import NOTHING_STORED, RemoteState, StoredPartition
+from metadata.remote.remote_state import NOTHING_STORED, UNKNOWN_CRC, RemoteState, StoredPartition
 from metadata.remote.topic_rules import compaction_refusal, is_compacted, is_stored
 
 
@@ -52,6 +54,7 @@ def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResul
 
 def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
     changed: dict[UUID, dict[int, StoredPartition]] = {}
+    crcs: dict[UUID, dict[int, int]] = {}
     for change in command.changes:
         topic, state = image.topics.get(change.topic_id), image.partition(change.topic_id, change.partition)
         if topic is None or state is None or state.leader_epoch != change.leader_epoch or not is_stored(topic.configs):
@@ -62,10 +65,28 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
         stored = partitions.get(change.partition, NOTHING_STORED)
         if isinstance(change, NewManifest):
             partitions[change.partition] = _with_manifest(stored, change)
+            if partitions[change.partition] is not stored:
+                last_crc = change.last_crc if isinstance(change, NewManifestWithCrc) else UNKNOWN_CRC
+                crcs.setdefault(topic.topic_id, {})[change.partition] = last_crc
         else:
             may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.seeing_brokers}
             partitions[change.partition] = _with_start(stored, change, may_free=may_free)
-    return replace(image.remote, topics={**image.remote.topics, **changed}) if changed else image.remote
+    if not changed:
+        return image.remote
+    return _with_crcs(replace(image.remote, topics={**image.remote.topics, **changed}), crcs)
+
+
+def _with_crcs(remote: RemoteState, changed: Mapping[UUID, Mapping[int, int]]) -> RemoteState:
+    """The state with the CRCs of new manifests, and without those of topics that it no longer has.
+
+    The field is left out while it is empty, so that nodes of metadata version 4 can read the snapshot.
+    """
+    crcs = dict(remote.last_crcs or {})
+    for topic_id, partitions in changed.items():
+        merged = {**crcs.get(topic_id, {}), **partitions}
+        crcs[topic_id] = {partition: crc for partition, crc in merged.items() if crc != UNKNOWN_CRC}
+    kept = {topic_id: known for topic_id, known in crcs.items() if known and topic_id in remote.topics}
+    return replace(remote, last_crcs=kept or UNSET)
 
 
 def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartition:
@@ -99,20 +120,23 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
     if not change.is_new_store:
         return remote
     topics = {topic_id: stored for topic_id, stored in remote.topics.items() if topic_id in image.topics}
-    return replace(remote, topics=topics, seeing_brokers=())
+    return _with_crcs(replace(remote, topics=topics, seeing_brokers=()), {})
 
 
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
-    known = image.remote.topics.get(change.topic_id, {})
+    known, replaced = image.remote.topics.get(change.topic_id, {}), {*(change.replaces or ())}
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
         for partition, adopted in change.partitions.items()
         if (own := known.get(partition, NOTHING_STORED)) is NOTHING_STORED
         or (adopted.next_offset, adopted.number) > (own.next_offset, own.number)
+        or partition in replaced
     }
+    remote = replace(image.remote, topics={**image.remote.topics, change.topic_id: {**known, **newer}})
+    crcs = {partition: (change.last_crcs or {}).get(partition, UNKNOWN_CRC) for partition in newer}
     after = replace(
         image,
-        remote=replace(image.remote, topics={**image.remote.topics, change.topic_id: {**known, **newer}}),
+        remote=_with_crcs(remote, {change.topic_id: crcs}),
         next_producer_id=max(image.next_producer_id, change.next_producer_id),
     )
     topic = image.topics.get(change.topic_id)
@@ -143,6 +167,7 @@ def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, s
     if is_stored(topic.configs) and not is_stored(configs):
         indexes = range(len(topic.partitions))
         emptied = {at: StoredPartition(number=remote.partition(topic.topic_id, at).number + 1) for at in indexes}
+        remote = without_topic(remote, topic.topic_id)
         return replace(remote, topics={**remote.topics, topic.topic_id: emptied})
     if is_compacted(configs) and remote.is_freed(topic.topic_id):
         raise compaction_refusal(topic.name)
@@ -152,4 +177,5 @@ def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, s
 def without_topic(remote: RemoteState, topic_id: UUID) -> RemoteState:
     if topic_id not in remote.topics:
         return remote
-    return replace(remote, topics={other: stored for other, stored in remote.topics.items() if other != topic_id})
+    others = {other: stored for other, stored in remote.topics.items() if other != topic_id}
+    return _with_crcs(replace(remote, topics=others), {})

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from typing import Annotated, TypeAlias
 from uuid import UUID
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from metadata import bounds
 from metadata.remote.remote_state import (
     CheckpointToken,
+    CrcField,
     ManifestField,
     NumberField,
     OffsetField,
@@ -40,6 +41,12 @@ class NewManifest(Struct, frozen=True, kw_only=True, array_like=True, tag=0, for
     """It replaces the copy of a compacted log, so its start may be lower."""
 
 
+class NewManifestWithCrc(NewManifest, frozen=True, kw_only=True, tag=2):
+    """From metadata version 5 on, if the manifest knows the CRC of its last batch."""
+
+    last_crc: CrcField
+
+
 class NewStart(Struct, frozen=True, kw_only=True, array_like=True, tag=1, forbid_unknown_fields=True):
     """Raise a partition's start, or the start of its replicas' logs. Precondition: it has this leader epoch.
 
@@ -61,7 +68,9 @@ class _Change(Struct, frozen=True, kw_only=True, tag=True, forbid_unknown_fields
 class StorePartitions(_Change, frozen=True, kw_only=True):
     """The changes of one leader; each is applied or left out separately."""
 
-    changes: Annotated[tuple[NewManifest | NewStart, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)]
+    changes: Annotated[
+        tuple[NewManifest | NewManifestWithCrc | NewStart, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
+    ]
 
 
 class SeeStore(_Change, frozen=True, kw_only=True):
@@ -104,6 +113,10 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
         Mapping[bounds.PartitionIndexField, StoredPartition], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
     ]
     next_producer_id: bounds.ProducerIdField
+    last_crcs: Mapping[bounds.PartitionIndexField, CrcField] | UnsetType = UNSET
+    """Of the last batches of `partitions`, where they are known."""
+    replaces: tuple[bounds.PartitionIndexField, ...] | UnsetType = UNSET
+    """The partitions that take their manifest even if it is not newer. Both fields are from metadata version 5 on."""
 
 
 RemoteChange: TypeAlias = (

@@ -7,16 +7,18 @@ from collections.abc import Mapping
 from typing import Annotated, Final
 from uuid import UUID
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from metadata import bounds
 from metadata.integers import MAX_INT64
 
 UNKNOWN_NEWEST_MS: Final = MAX_INT64
+UNKNOWN_CRC: Final = -1
 
 OffsetField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 NumberField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 ManifestField = Annotated[str, Meta(min_length=1, max_length=128)]
+CrcField = Annotated[int, Meta(ge=0, lt=2**32)]
 TimeField = Annotated[int, Meta(ge=-1, le=MAX_INT64)]
 
 
@@ -78,10 +80,19 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """Those that have found one of these tokens in the store at their URL, at their last look that had a result."""
     is_swept: bool = True
     """Whether no topic is stored, and the sweep has deleted the files of former ones."""
+    last_crcs: Mapping[UUID, Mapping[bounds.PartitionIndexField, CrcField]] | UnsetType = UNSET
+    """The CRC of each partition's last stored batch, where it is known; from metadata version 5 on (R2).
+
+    It is no field of `StoredPartition`, because that is stored as an array whose length older nodes check.
+    """
 
     def partition(self, topic_id: UUID, partition: int) -> StoredPartition:
         topic = self.topics.get(topic_id)
         return NOTHING_STORED if topic is None else topic.get(partition, NOTHING_STORED)
+
+    def last_crc(self, topic_id: UUID, partition: int) -> int:
+        """The partition's entry in `last_crcs`, or UNKNOWN_CRC."""
+        return (self.last_crcs or {}).get(topic_id, {}).get(partition, UNKNOWN_CRC)
 
     def is_freed(self, topic_id: UUID) -> bool:
         """Whether some records of the topic may be only in the store."""

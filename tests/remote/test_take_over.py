@@ -10,6 +10,7 @@ from cli.copying import take_over
 from cli.terminal.failure import Failure
 from metadata.image import EPOCH_STEP
 from tests.copying.sites import records, running_site
+from tests.remote.recipes import recover_from
 from tests.remote.sites import TIERED, files_in, stored_site
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -161,16 +162,6 @@ async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more
         await site.fill(40)
         await kraft(site, "backup", code=5)
         assert (52, 52) == (site.stored().end_offset, site.replica().log.log_start_offset)
-
-
-async def recover_from(site, backup):
-    await site.cluster.members[1].stop()
-    shutil.rmtree(backup.with_name("metadata"))
-    backup.rename(backup.with_name("metadata"))
-    started = await site.cluster.start_node(1)
-    await until(lambda: "kraft quorum recover" in " ".join(site.node.readiness()))
-    await site.node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
-    await until(lambda: started.is_ready and not site.node.health().leaderless)
 
 
 @pytest.mark.parametrize("has_later_checkpoint", [True, False])

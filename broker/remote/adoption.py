@@ -1,0 +1,177 @@
+"""Decides what the metadata takes from a checkpoint when a cluster adopts a topic, or gets one of its own back.
+
+A cluster that has the topic already may have another history of it under the same leader epochs. So an adopted copy
+comes with the CRC of its last batch, and each leader compares that with its log (R2). This module only reads the store.
+Functions raise StoreError and RefusedError.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from archive.checkpoints import PartitionCopy, TopicCopy, is_adoptable
+from archive.manifests import Entry, Manifest
+from archive.names import parse_key, partition_prefix
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError, Store
+from broker import steps
+from broker.errors import StoreConflictError
+from broker.peer_questions import IdentifyBatch, LeaderBatch, ask
+from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
+from broker.replication.stored_records import CopyEnd, is_as_written, is_same_batch
+from kraft.errors import QuorumError
+from metadata.image import EPOCH_STEP, SAFEGUARDS_METADATA_VERSION
+from metadata.remote.remote_changes import AdoptPartitions
+from metadata.remote.remote_state import UNKNOWN_CRC, UNKNOWN_NEWEST_MS, StoredPartition
+from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import RecordBatch, iterate_batches
+
+PARTITIONS_AT_ONCE: Final = 4
+"""For each topic. A comparison may hold two blocks of about 1 MiB."""
+
+
+class _Adopted(NamedTuple):
+    stored: StoredPartition
+    last_crc: int
+    replaces: bool = False
+    """Whether it takes the place of what the metadata has, even if that reaches further."""
+
+
+async def adoption_of(
+    context: RemoteContext, store: Store, topic: TopicCopy, partitions: Sequence[int], *, next_producer_id: int
+) -> AdoptPartitions:
+    """The change that gives the cluster these partitions of a checkpoint's topic."""
+    adopted: dict[int, _Adopted] = {}
+    for some in steps.runs(partitions, PARTITIONS_AT_ONCE):
+        files = [PartitionFiles(store, topic.topic_id, partition) for partition in some]
+        adopted.update(zip(some, await steps.gather(_adopted(context, each, topic) for each in files), strict=True))
+    change = AdoptPartitions(
+        topic_id=topic.topic_id,
+        partitions={partition: taken.stored for partition, taken in adopted.items()},
+        next_producer_id=next_producer_id,
+    )
+    if context.image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        return change
+    return replace(
+        change,
+        last_crcs={partition: taken.last_crc for partition, taken in adopted.items() if taken.last_crc != UNKNOWN_CRC},
+        replaces=tuple(partition for partition, taken in adopted.items() if taken.replaces),
+    )
+
+
+async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCopy) -> _Adopted:
+    key, copy = (files.topic_id, files.partition), topic.partitions[files.partition]
+    state, own = context.image.partition(*key), context.stored(key)
+    stored = _as_stored(topic, files.partition, copy, has_log=state is not None)
+    if state is None or copy.manifest is None or copy.manifest == own.manifest:
+        return _Adopted(stored, copy.last_crc)
+    try:
+        manifest = await files.read_manifest(copy.manifest)
+    except (MissingFileError, DamagedFileError):
+        return _Adopted(stored, copy.last_crc)  # it must not block the other topics; its readers will name the file
+    last_crc = copy.last_crc
+    if last_crc == UNKNOWN_CRC:
+        last_crc = await _read_last_crc(files, manifest, is_compacted=not is_adoptable(topic))
+    has_crcs = context.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
+    if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
+        # This metadata version has no place for the CRC. An epoch that no log has leads the leaders to the same result.
+        stored = replace(stored, last_leader_epoch=max(stored.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1)
+    return _Adopted(stored, last_crc, replaces=await _is_outdated(files, topic, own, manifest))
+
+
+def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> StoredPartition:
+    named = None if copy.manifest is None else parse_key(partition_prefix(topic.topic_id, partition) + copy.manifest)
+    return StoredPartition(
+        number=0 if named is None else named.number,
+        manifest=copy.manifest,
+        start_offset=copy.start_offset,
+        end_offset=copy.end_offset,
+        last_leader_epoch=copy.last_leader_epoch,
+        size_bytes=copy.size_bytes,
+        local_start_offset=0 if has_log or not is_adoptable(topic) else copy.end_offset,
+        freed_newest_ms=UNKNOWN_NEWEST_MS,
+        first_leader_epoch=copy.leader_epoch + EPOCH_STEP,
+    )
+
+
+async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compacted: bool) -> int:
+    """The CRC that a checkpoint of release 0.2.0 lacks, or that the cleaner has made uncertain.
+
+    A compacted log always gets some value: if the log does not match it, the log is just copied again.
+    """
+    with suppress(MissingFileError, DamagedFileError):
+        batch = await _batch_before(files, manifest, manifest.end_offset)
+        if batch is not None and (is_compacted or is_as_written(batch)):
+            return batch.crc
+    return 0 if is_compacted else UNKNOWN_CRC
+
+
+async def _has_other_batch(
+    context: RemoteContext, files: PartitionFiles, leader_id: int, end_offset: int, last_crc: int
+) -> bool:
+    """Whether the partition's leader has a batch before `end_offset`, and it is not the last stored one."""
+    if last_crc == UNKNOWN_CRC:
+        return False
+    question = IdentifyBatch(topic_id=files.topic_id, partition=files.partition, offset=end_offset - 1)
+    try:
+        answer = await ask(context.node.quorum, leader_id, question, LeaderBatch, timeout_s=COMMIT_TIMEOUT_S)
+    except QuorumError:
+        raise RefusedError(
+            ErrorCode.LEADER_NOT_AVAILABLE,
+            "a stored partition has no leader to compare with the store: try again",
+        ) from None
+    return answer.batch is not None and (answer.batch.next_offset, answer.batch.crc) != (end_offset, last_crc)
+
+
+async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredPartition, adopted: Manifest) -> bool:
+    """Whether the manifest that the metadata names is gone, or is of another history than the adopted one.
+
+    Raises StoreConflictError if that history has records which have left the disks: they could not be set aside (S21).
+    """
+    if own.manifest is None or not own.has_records:
+        return False
+    try:
+        manifest = await files.read_manifest(own.manifest)
+    except (MissingFileError, DamagedFileError):
+        return True  # the store's last owner has swept it
+    if await _are_equal_up_to(files, manifest, adopted, min(own.end_offset, adopted.end_offset)):
+        return False
+    freed_offset = min(own.local_start_offset, adopted.end_offset)
+    if own.is_freed and not await _are_equal_up_to(files, manifest, adopted, freed_offset):
+        raise StoreConflictError(
+            f"{topic.name}-{files.partition} has other records than the store's checkpoint, and some of them have left "
+            "the disks, so they can't be set aside. After a rehearsal, keep them with --after-rehearsal. Otherwise "
+            "back them up to another URL, and give them up with "
+            f"`kraft topic trim {topic.name} -p {files.partition} -o {own.local_start_offset}`"
+        )
+    return True
+
+
+async def _are_equal_up_to(files: PartitionFiles, first: Manifest, second: Manifest, end_offset: int) -> bool:
+    """False only if the two copies are seen to have different batches before `end_offset`."""
+    if max(first.start_offset, second.start_offset) >= end_offset:
+        return True
+    with suppress(MissingFileError, DamagedFileError):
+        if await _object_before(files, first, end_offset) == await _object_before(files, second, end_offset):
+            return True
+        batch, other = await _batch_before(files, first, end_offset), await _batch_before(files, second, end_offset)
+        if batch is not None and other is not None and is_as_written(batch) and is_as_written(other):
+            return is_same_batch(batch, CopyEnd(other.next_offset, other.partition_leader_epoch, other.crc))
+    return True
+
+
+async def _object_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> Entry | None:
+    return await anext(files.objects_from(manifest, end_offset - 1), None)
+
+
+async def _batch_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> RecordBatch | None:
+    """The stored batch with the offset before `end_offset`; None if compaction had removed it."""
+    if (entry := await _object_before(files, manifest, end_offset)) is None:
+        return None
+    head = await files.read_head(entry)
+    if not (blocks := head.blocks[head.block_index(end_offset - 1) :][:1]):
+        return None
+    batches = iterate_batches(await files.read_blocks(entry, blocks))
+    return next((batch for batch in batches if batch.base_offset < end_offset <= batch.next_offset), None)
