@@ -23,6 +23,7 @@ def status_of(core: Core) -> QuorumStatus:
         are_voters_logged=core.voters.is_logged,
         generation=core.voters.lineage.generation,
         directory_id=core.journal.directory_id,
+        origin=core.voters.lineage.origin,
     )
 
 

@@ -93,7 +93,8 @@ def begin_generation(core: "Core", *, index: int, term: int, state: bytes, quoru
 
     The core must not run afterwards. The next start aligns its journal with the snapshot, and takes over the term.
     """
-    lineage = Lineage(core.voters.lineage.generation + 1, quorum_id.bytes)
+    former = core.voters.lineage
+    lineage = Lineage(former.generation + 1, former.origin + quorum_id.bytes)
     record = VoterRecord(core.journal.directory_id.bytes, core.config.address)
     voters = VoterSet({core.config.node_id: record}, lineage, index)
     store_snapshot(core.disk, Snapshot(index, term, {}, state, voters).encode())

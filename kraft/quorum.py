@@ -94,7 +94,7 @@ class MetadataQuorum(Protocol):
         """
 
     async def log_voters(self, quorum_id: UUID) -> None:
-        """Have the configured voters written to the log soon, under this random id; raises NotLeader, OutcomeUnknown.
+        """Have the configured voters written to the log soon, with this origin; raises NotLeader, OutcomeUnknown.
 
         Only then can they change. Call it when no node of an older release is left.
         """

@@ -57,6 +57,7 @@ class RaftMember:
         finish_setting_aside(Path(config.directory))
         self.transport = PeerTransport(config, wake=self.wake)
         self.transport.on_later_generation = self._yield_to
+        self.transport.on_member_claim = self._report_status_soon
         self.core = Core(
             config,
             state_machine,
@@ -179,7 +180,8 @@ class RaftMember:
 
     def status(self) -> QuorumStatus:
         status = status_of(self.core)
-        return replace(status, term=self.term, leader_id=self.leader_id, refused_links=self.transport.conflicts())
+        links, claims = self.transport.conflicts(), self.transport.member_claims()
+        return replace(status, term=self.term, leader_id=self.leader_id, refused_links=links, member_claims=claims)
 
     def _yield_to(self, node_id: int, generation: int) -> None:
         if not self._is_stopped:
@@ -252,6 +254,10 @@ class RaftMember:
 
     def _status_now(self) -> tuple[int | None, ...]:
         return self.term, self.leader_id, self.core.commit_index, self.last_applied
+
+    def _report_status_soon(self) -> None:
+        self._status_at_s = -math.inf
+        self.wake()
 
     def _report_status(self) -> None:
         seen = self._status_now()

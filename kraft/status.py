@@ -46,6 +46,18 @@ class ObserverStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class MemberClaim:
+    """A node of another quorum with this cluster id has dialed this node, because that quorum lists it as a member."""
+
+    node_id: int
+    """The node that dialed."""
+    origin: bytes
+    """The origin of its quorum (peers/origins.py)."""
+    directory_id: UUID | None = None
+    """The directory that its quorum has for this node, if it lists this node as a voter."""
+
+
+@dataclass(frozen=True, slots=True)
 class QuorumStatus:
     """A member's view of the quorum. Its log has the entries `log_start_index` to `log_end_index`, both inclusive."""
 
@@ -66,6 +78,10 @@ class QuorumStatus:
     """Of this node's journal."""
     refused_links: tuple[str, ...] = ()
     """Why this node has lately refused links to nodes that claim to be of its cluster."""
+    origin: bytes = b""
+    """The origin of this quorum (peers/origins.py); empty until the voters are in the log."""
+    member_claims: tuple[MemberClaim, ...] = ()
+    """The claims of the last few seconds."""
 
     @property
     def voter_ids(self) -> list[int]:

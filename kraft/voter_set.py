@@ -18,6 +18,7 @@ from kraft.entry_kinds import EntryKind
 from kraft.journal import DurableJournal, Entry
 
 VOTERS_MAX: Final = 7
+ORIGIN_BYTES: Final = 16
 
 Address = tuple[str, int]
 
@@ -25,12 +26,16 @@ Address = tuple[str, int]
 class Lineage(Struct, frozen=True, array_like=True):
     """Which quorum a log belongs to. Nodes of two lineages exchange nothing (V9).
 
-    `generation` counts the recoveries from a lost majority. `quorum_id` is random, and empty until the voters are in
-    the log.
+    `generation` counts the recoveries from a lost majority. `quorum_id` is empty until the voters are in the log. It
+    begins with the quorum's origin (peers/origins.py), and each recovery gives it a new random end.
     """
 
     generation: int = 0
     quorum_id: bytes = b""
+
+    @property
+    def origin(self) -> bytes:
+        return self.quorum_id[:ORIGIN_BYTES]
 
     def conflicts_with(self, other: "Lineage | None") -> bool:
         """Whether the other log is of another quorum. None stands for an empty log, which may join any."""

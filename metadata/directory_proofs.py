@@ -30,6 +30,8 @@ class Position(Struct, frozen=True, kw_only=True, array_like=True):
     index: bounds.LogIndexField = 0
     timeline_id: UUID | None = None
     next_producer_id: bounds.ProducerIdField = 0
+    first_timeline_id: UUID | None = None
+    """The timeline with which the cluster began; None if it had metadata before that, or has forgotten it."""
 
 
 class DirectoryProof(Struct, frozen=True, kw_only=True, array_like=True):
@@ -42,12 +44,33 @@ class DirectoryProof(Struct, frozen=True, kw_only=True, array_like=True):
     position: Position = Position()
     verdict: Verdict = Verdict.FITS
     """A verdict whose consequences the broker has not finished; it outlasts the registration."""
+    is_given_up: bool = False
+    """The node has given up the quorum of these logs (V14), and sets them aside when it opens the directory again."""
 
 
 def position_of(image: Image) -> Position:
     """The position that a directory stores while its broker acts on this image."""
     timeline_id = image.timelines[-1].timeline_id if image.timelines else None
-    return Position(index=image.applied_index, timeline_id=timeline_id, next_producer_id=image.next_producer_id)
+    return Position(
+        index=image.applied_index,
+        timeline_id=timeline_id,
+        next_producer_id=image.next_producer_id,
+        first_timeline_id=_first_timeline_id(image) if image.first_voters_count else None,
+    )
+
+
+def _first_timeline_id(image: Image) -> UUID | None:
+    return image.timelines[0].timeline_id if 0 < len(image.timelines) < TIMELINES_MAX else None
+
+
+def is_of_another_quorum(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProof) -> bool:
+    """Whether the directory proves that it comes from a quorum that was formed separately (V14).
+
+    Such a directory says nothing about the age of this metadata, so it must not hold the cluster. An unknown timeline
+    alone is no such proof: it is also what metadata from a backup sees in every directory that is newer.
+    """
+    first_ids = {proof.position.first_timeline_id, _first_timeline_id(image)}
+    return None not in first_ids and len(first_ids) == 2 and directory_id not in broker.directory_ids
 
 
 def has_passed(image: Image, position: Position) -> bool:
@@ -76,4 +99,6 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
         return Verdict.AHEAD  # another history has given this epoch to another start
     if directory_id in broker.directory_ids and broker.metadata_version_max >= OPERATIONS_METADATA_VERSION:
         return Verdict.STALE
-    return Verdict.UNPROVEN if proof.position.timeline_id is None else Verdict.FITS
+    # A timeline that the image has forgotten looks like one of another quorum.
+    is_known = any(timeline.timeline_id == proof.position.timeline_id for timeline in image.timelines)
+    return Verdict.FITS if is_known else Verdict.UNPROVEN

@@ -13,6 +13,7 @@ from uuid import UUID
 from broker.clock import Clock
 from broker.event_log import logger
 from kraft.errors import NotLeader, OutcomeUnknown
+from kraft.peers.origins import dated_origin
 from kraft.quorum import MetadataQuorum, QuorumStatus
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.broker_settings import CLUSTER_WIDE, WANTED_VOTERS
@@ -94,7 +95,10 @@ class ClusterKeeping:
     async def _take_steps(self, keeper: Keeper, *, may_change_voters: bool) -> None:
         status = self._quorum.status()
         if not status.are_voters_logged:
-            await self._quorum.log_voters(self._new_id())
+            origin = self._new_id()
+            if self._image().first_voters_count:  # else an earlier release has formed the cluster, at an unknown time
+                origin = dated_origin(origin, self._clock.wall_ms())
+            await self._quorum.log_voters(origin)
         async with self._changing:
             image, began_ms, controller = self._image(), self._clock.monotonic_ms(), self._controller
             keeping = keeper.decide(

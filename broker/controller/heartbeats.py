@@ -87,6 +87,7 @@ class Heartbeats:
     async def run(self) -> None:
         """Register and send heartbeats until cancelled."""
         while True:
+            self._registration.check_quorum()
             try:
                 if self.broker_epoch is None:
                     await self._register()

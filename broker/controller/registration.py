@@ -2,6 +2,9 @@
 
 If a process gets a new verdict after it has served clients, the metadata was restored meanwhile and all that the
 process has in memory may be wrong. So the node starts again (`OtherHistoryError`).
+
+It also starts again when it gives up a second quorum (V14). It then takes part in the older quorum, but registers only
+after an operator has restarted it: clients have taken it for the cluster, and that must not pass unnoticed.
 """
 
 from typing import Final
@@ -10,6 +13,7 @@ from msgspec import structs
 
 from broker.controller.controller_link import ControllerLink
 from broker.disks.log_directories import LogDirectories
+from broker.formation import second_quorum
 from broker.node_context import NodeContext
 from kraft.errors import OtherHistoryError
 from metadata.answers import DirectoriesJudged, RegistrationAnswer
@@ -52,6 +56,9 @@ class Registration:
 
         Raises RefusedError, OutcomeUnknownError, OutcomeUnknown or TimeoutError: try again. Raises OtherHistoryError.
         """
+        if self._directories.were_given_up:
+            self.refusal = second_quorum.given_up_reason(self.broker_id)
+            raise RefusedError(ErrorCode.INCONSISTENT_CLUSTER_ID, self.refusal)
         try:
             answer = await self._ask()
         except RefusedError as refused:
@@ -65,6 +72,13 @@ class Registration:
         if mine is None or (mine.epoch, mine.incarnation_id) != (answer.broker_epoch, self._request.incarnation_id):
             raise RefusedError(ErrorCode.STALE_BROKER_EPOCH, "this node's metadata lacks its new registration")
         return mine
+
+    def check_quorum(self) -> None:
+        """Raise OtherHistoryError if this node has formed a second quorum, and an older one lists it as a member."""
+        if (claim := second_quorum.claim_to_obey(self._node.quorum.status(), self._node.image)) is not None:
+            self.proofs.give_up()
+            reason = f"node {claim.node_id} is of an older quorum with this cluster id, which has this node as a member"
+            raise OtherHistoryError(reason, gives_up_journal=True)
 
     async def _ask(self) -> RegistrationAnswer:
         while True:

@@ -105,6 +105,8 @@ class LogDirectories:
         self.proofs = Proofs(machine.new_id())
         self.set_aside: tuple[SetAsideRecords, ...] = ()
         """What is set aside for good in each directory that has any (S21), as last measured."""
+        self.were_given_up = False
+        """Whether this start has set aside the logs of a quorum that the node had given up (V14)."""
         self._measure_at_ms = 0.0
         self._config = config
         self._cluster_id = cluster_id
@@ -165,6 +167,8 @@ class LogDirectories:
             await self._loop.run_in_executor(self._recovery, directory.open, config_of)
             self._opened.append(directory)
             self.proofs.open(directory)
+            if self.proofs.is_given_up(directory):
+                self._set_all_aside(directory)
             self._add_homes(directory)
             self._log.info(
                 "log directory opened",
@@ -184,6 +188,13 @@ class LogDirectories:
                     partition=log.partition,
                     damaged_from=log.damaged_from,
                 )
+
+    def _set_all_aside(self, directory: LogDirectory) -> None:
+        """The proof changes last, so that the next start completes this after a crash."""
+        for key in list(directory.logs):
+            self._set_aside(directory, key, "unknown")
+        self.proofs.start_empty(directory)
+        self.were_given_up = True
 
     def _add_homes(self, directory: LogDirectory) -> None:
         """Note the directory of each log.

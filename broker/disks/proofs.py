@@ -50,6 +50,18 @@ class Proofs:
         directory.store_proof(_encoder.encode(proof), syncs=True)
         self._proofs[directory] = proof
 
+    def give_up(self) -> None:
+        """Note durably in all directories that their logs are of a quorum that this node has given up (V14)."""
+        for directory, proof in self._proofs.items():
+            self._store(directory, structs.replace(proof, is_given_up=True), syncs=True)
+
+    def is_given_up(self, directory: LogDirectory) -> bool:
+        return self._proofs[directory].is_given_up
+
+    def start_empty(self, directory: LogDirectory) -> None:
+        """Give a directory whose logs are all set aside the proof of a new one."""
+        self._store(directory, DirectoryProof(incarnation_ids=(self.incarnation_id,)), syncs=True)
+
     def all(self) -> tuple[DirectoryProof, ...]:
         return tuple(self._proofs.values())
 

@@ -95,7 +95,8 @@ def refused_link_notices(view: NodeView) -> list[str]:
     """One notice for each node that claims to be of this cluster, and is of another quorum or a second process."""
     return [
         f"node {view.node_id} has no link to another node: {reason}. Stop the one that is a restored copy, or has "
-        "begun a cluster of its own; to let it join, move its metadata directory away and start it with --format"
+        "begun a cluster of its own. To let it join, move its metadata directory away (after a cluster of its own, its "
+        "log directories too) and start it with --format"
         for reason in view.refused_links
     ]
 

@@ -9,10 +9,12 @@ Invariant: the memory used for a peer is bounded by the bytes that it sent, not 
 from enum import IntEnum
 from struct import Struct
 from typing import Any, Final, Literal
+from uuid import UUID
 
 import msgspec
 
 from kraft.raft_messages import RaftMessage, lacks_keys
+from kraft.status import MemberClaim
 from kraft.voter_set import Address, Lineage, VoterSet
 
 PROTOCOL_VERSION: Final = 1
@@ -69,6 +71,9 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     """Those of its configuration."""
     introduction: Introduction | None = None
     """Older releases send none, and skip it."""
+    claimed_ids: tuple[int, ...] | None = None
+    """Has the id of the node that the sender dials, if the sender's quorum lists that node as a voter or a broker.
+    Releases before 0.3.0 send none, and skip it."""
 
     @property
     def lineage(self) -> Lineage | None:
@@ -168,6 +173,23 @@ def lineage_conflict(hello: Hello, *, own: Hello) -> str | None:
     if older == newer:
         return f"nodes {older_id} and {newer_id} are of two quorums that were formed or recovered apart"
     return f"node {newer_id} is of a recovered quorum (generation {newer}), node {older_id} of an earlier one"
+
+
+def member_claim(hello: Hello, *, own: Hello) -> MemberClaim | None:
+    """The claim in the hello of a node that has dialed this one, if its quorum lists this node as a member."""
+    if hello.logged_voters is None or own.introduction is None:
+        return None
+    voter = hello.logged_voters.members.get(own.node_id)
+    if hello.claimed_ids is None:
+        # An older release does not say whom it dials. Without the address, it may look for another node at this port.
+        is_claimed = voter is not None and voter.address == own.introduction.address
+    else:
+        is_claimed = own.node_id in hello.claimed_ids
+    if not is_claimed:
+        return None
+    directory = b"" if voter is None or voter.directory is None else voter.directory
+    directory_id = UUID(bytes=directory) if len(directory) == 16 else None
+    return MemberClaim(hello.node_id, hello.logged_voters.lineage.origin, directory_id)
 
 
 def encode_frame(kind: FrameKind, value: object) -> bytearray:

@@ -35,11 +35,14 @@ from kraft.peers.frames import (
     Refusal,
     encode_frame,
     lineage_conflict,
+    member_claim,
     refusal_reason,
 )
 from kraft.peers.mutual_tls import is_certificate_of, renewed_contexts
+from kraft.peers.origins import is_dated
 from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
+from kraft.status import MemberClaim
 from kraft.voter_set import Address, Lineage, Peer, VoterSet
 from kraft.voters import Voter
 
@@ -72,6 +75,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._wake = wake
         self.on_later_generation: Callable[[int, int], None] = lambda _node_id, _generation: None
         """Called if a node of this quorum, dialed at its own address, is of a later generation."""
+        self.on_member_claim: Callable[[], None] = lambda: None
+        """Called if `member_claims` has a new one."""
+        self._claims: dict[MemberClaim, float] = {}
+        """When each claim was last made."""
         self._nodes: dict[int, Voter] = {}
         """The connected nodes that take Raft messages."""
         self._addresses = Addresses(config.node_id, config.voters)
@@ -197,6 +204,12 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._conflicts = {key: at_s for key, at_s in self._conflicts.items() if at_s > since_s}
         return tuple(reason for _, reason in sorted(self._conflicts))
 
+    def member_claims(self) -> tuple[MemberClaim, ...]:
+        """The claims that nodes of other quorums have lately made on this node."""
+        since_s = asyncio.get_running_loop().time() - REFUSAL_SHOWN_S
+        self._claims = {claim: at_s for claim, at_s in self._claims.items() if at_s > since_s}
+        return tuple(self._claims)
+
     def set_quorum(self, lineage: Lineage | None, *, latest: VoterSet, applied: VoterSet, has_leader: bool) -> None:
         """Take over what the core knows: dial its voters, and send it to the connected nodes if it has changed."""
         self._addresses.voters, self._has_leader = latest, has_leader
@@ -302,8 +315,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         connection.finished.add_done_callback(lambda _: self._open.discard(connection))
         return True
 
-    def own_hello(self) -> Hello:
-        """This node's hello."""
+    def own_hello(self, dialed: int | None = None) -> Hello:
+        """This node's hello; `dialed` is the node that it is for, if this node opens the link."""
         return Hello(
             protocol="kraft-peer",
             version=PROTOCOL_VERSION,
@@ -313,6 +326,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             directory_id=self._config.directory_id.bytes,
             voters=tuple(sorted(self._config.voters)),
             introduction=self._introduction,
+            claimed_ids=(dialed,) if dialed is not None and self._addresses.known(dialed) else (),
         )
 
     def refusal_of(self, connection: PeerConnection, hello: Hello) -> Refusal | None:
@@ -324,6 +338,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             return Refusal(f"the certificate does not carry the name node-{hello.node_id}")
         if (reason := lineage_conflict(hello, own=own)) is not None:
             self._note_conflict(hello.node_id, reason)
+            if not connection.is_dialer and (claim := member_claim(hello, own=own)) is not None:
+                self._note_claim(claim)
             return Refusal(reason, own.node_id, own.lineage)
         if not connection.is_dialer and self._is_second_process(hello):
             assert hello.introduction is not None
@@ -349,6 +365,13 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     def _note_conflict(self, node_id: int, reason: str) -> None:
         if len(self._conflicts) < MAX_UNIDENTIFIED or (node_id, reason) in self._conflicts:
             self._conflicts[node_id, reason] = asyncio.get_running_loop().time()
+
+    def _note_claim(self, claim: MemberClaim) -> None:
+        is_new = claim not in self._claims
+        if not is_new or len(self._claims) < MAX_UNIDENTIFIED:
+            self._claims[claim] = asyncio.get_running_loop().time()
+        if is_new:
+            self.on_member_claim()
 
     def _close_if_of_another_quorum(self, connection: PeerConnection) -> None:
         assert connection.hello is not None
@@ -408,13 +431,17 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         """Log that one side refused the other, once for all retries.
 
         Only a node that this one has dialed itself can report a later generation. A recovered copy of the cluster dials
-        the living nodes too, but these never dial the copy.
+        the living nodes too, but these never dial the copy. The generations of a quorum that was formed separately
+        say nothing about this one.
         """
         node_id, own = connection.expected_node_id, self._introduction.lineage
         self._note_refusal(node_id, refusal.reason)
         if node_id is None or node_id != refusal.node_id or refusal.lineage is None or own is None:
             return
         self._note_conflict(node_id, refusal.reason)
+        # An undated origin may differ only because release 0.2.0 has done the recovery, which keeps no origin.
+        if is_dated(refusal.lineage.origin) and own.origin not in (b"", refusal.lineage.origin):
+            return
         if refusal.lineage.generation > own.generation and self._has_certificate_of(connection, node_id):
             self.on_later_generation(node_id, refusal.lineage.generation)
 

@@ -33,7 +33,7 @@ from metadata.deciding.elections import Election, SettledTopics, elect
 from metadata.deciding.hold import Hold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
-from metadata.directory_proofs import judge
+from metadata.directory_proofs import is_of_another_quorum, judge
 from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image
 from metadata.keeping import KeepingSettings, growing_factor, keeping_settings
 from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
@@ -152,16 +152,25 @@ class Controller:
 
     def would_hold(self, image: Image, request: RegistrationRequest, *, now_ms: int) -> bool:
         """Whether this broker would begin to hold the cluster, since its directories are ahead of `image`."""
-        return request.broker_id not in self.hold.broker_ids(now_ms) and Verdict.AHEAD in _verdicts(image, request)
+        is_holding = request.broker_id in self.hold.broker_ids(now_ms)
+        return not is_holding and Verdict.AHEAD in _verdicts(image, request)
 
     def _judge(self, image: Image, request: RegistrationRequest, now_ms: int) -> DirectoriesJudged | None:
         """The verdicts if the broker has not stored them yet; raises RefusedError(INCONSISTENT_CLUSTER_ID)."""
-        verdicts = _verdicts(image, request)
+        by_directory = _verdicts(image, request)
+        verdicts = tuple(verdict for verdict in by_directory if verdict is not None)
         if Verdict.AHEAD in verdicts:
             self.hold.add(request.broker_id, now_ms)
         else:
             self.hold.remove(request.broker_id)
         self.hold.check(now_ms)
+        if None in by_directory:
+            raise RefusedError(
+                ErrorCode.INCONSISTENT_CLUSTER_ID,
+                f"directory number {by_directory.index(None) + 1} in log.dirs of node {request.broker_id} is from "
+                "another cluster with the same id, which was formed separately. Stop the node, move that directory "
+                "away, and start the node: it then copies its partitions from the other nodes",
+            )
         if request.has_foreign_journal and Verdict.RECOVERED not in verdicts:
             raise RefusedError(
                 ErrorCode.INCONSISTENT_CLUSTER_ID,
@@ -399,11 +408,14 @@ class Controller:
         return session is not None and now_ms - session.heartbeat_ms <= self._settings.session_timeout_ms
 
 
-def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict, ...]:
+def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:
+    """The verdict on each directory of a known broker; None for a directory of a quorum that was formed separately."""
     if (broker := image.brokers.get(request.broker_id)) is None:
         return ()
-    proofs = zip(request.directory_ids, request.proofs, strict=False)
-    return tuple(judge(image, broker, directory_id, proof) for directory_id, proof in proofs)
+    return tuple(
+        None if is_of_another_quorum(image, broker, directory_id, proof) else judge(image, broker, directory_id, proof)
+        for directory_id, proof in zip(request.directory_ids, request.proofs, strict=False)
+    )
 
 
 def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroker:

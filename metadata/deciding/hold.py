@@ -17,7 +17,8 @@ def hold_reason(broker_ids: Sequence[int]) -> str:
     nodes = f"node{'s' if len(broker_ids) > 1 else ''} {', '.join(map(str, broker_ids))}"
     return (
         f"the cluster's metadata is older than the log directories of {nodes}, so nothing is served. Put the newest "
-        f"metadata back, or go on with this one: {RECOVER_COMMAND}"
+        f"metadata back. If the metadata is right and those directories are wrong, stop {nodes}: any other nodes then "
+        f"go on. If the newest metadata is lost, go on with this one: `{RECOVER_COMMAND}`"
     )
 
 

@@ -9,6 +9,7 @@ from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
 from broker.disks.proofs import Proofs
 from broker.errors import OutcomeUnknownError
+from kraft.status import QuorumStatus
 from metadata.answers import AdminAnswer, Done, HeartbeatAnswer, PartitionRefusal, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.image import Endpoint
@@ -44,6 +45,9 @@ class FakeQuorum:
     last_applied = 1
     foreign_leader_id = None
 
+    def status(self) -> QuorumStatus:
+        return QuorumStatus(1, 1, None, 1, 1, 1, 1, 1, ())
+
     def on_role_change(self, _callback: object) -> None:
         pass
 
@@ -62,7 +66,9 @@ def heartbeats(link: FakeLink) -> Heartbeats:
     return Heartbeats(
         node,
         link,
-        Registration(node, registration, link, SimpleNamespace(proofs=Proofs(UUID(int=1)), logs=list)),
+        Registration(
+            node, registration, link, SimpleNamespace(proofs=Proofs(UUID(int=1)), logs=list, were_given_up=False)
+        ),
         session=ControllerSession(SESSION_TIMEOUT_MS),
         report=BrokerReport,
         missing_replicas=list,

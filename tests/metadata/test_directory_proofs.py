@@ -130,6 +130,48 @@ def test_s22_older_metadata_serves_nothing_while_that_broker_asks(world):
     assert 2 == world.partition("pay").leader
 
 
+def two_quorums():
+    """A cluster, and the proof of a directory of a second one whose log is longer."""
+    world, second = World(brokers=3), World(brokers=1)
+    world.ids, second.ids = 10_000, 20_000
+    for cluster in (world, second):
+        cluster.upgrade()
+    for number in range(20):
+        second.create(f"t{number}", (1,))
+    return world, proof_of(second, 1)
+
+
+def test_v14_a_directory_of_a_separately_formed_quorum_is_refused_alone():
+    world, proof = two_quorums()
+    request = structs.replace(request_of(world, 1, proof), directory_ids=(an_id(999),))
+    world.pass_time(SESSION_MS + 1000, alive=(2, 3))
+    assert not world.controller.would_hold(world.image, request, now_ms=world.now_ms)
+    with pytest.raises(RefusedError, match=r"directory number 1 in log\.dirs of node 1 is from another cluster"):
+        world.controller.register(world.image, request, now_ms=world.now_ms)
+    assert () == world.controller.hold.broker_ids(world.now_ms)
+
+
+@pytest.mark.parametrize("doubt", ["the cluster knows the directory", "an earlier release wrote the proof"])
+def test_s22_any_other_unknown_timeline_holds_the_cluster(doubt):
+    world, proof = two_quorums()
+    request = request_of(world, 1, proof)
+    if doubt == "an earlier release wrote the proof":
+        proof = structs.replace(proof, position=structs.replace(proof.position, first_timeline_id=None))
+        request = structs.replace(request, directory_ids=(an_id(999),), proofs=(proof,))
+    world.pass_time(SESSION_MS + 1000, alive=(2, 3))
+    with pytest.raises(RefusedError, match=r"stop node 1: any other nodes then go on.*`kraft quorum recover`"):
+        world.controller.register(world.image, request, now_ms=world.now_ms)
+    assert (1,) == world.controller.hold.broker_ids(world.now_ms)
+
+
+def test_s21_an_unknown_directory_is_not_emptied_when_the_first_timelines_are_forgotten():
+    world, proof = two_quorums()
+    for number in range(TIMELINES_MAX + 30):
+        world.propose(BeginTimeline(timeline_id=an_id(50_000 + number)))
+    world.start(1, incarnation=2)
+    assert Verdict.UNPROVEN is verdict(world, proof, directory=999)
+
+
 def plan_for(world, proof, ends):
     topic_id = world.image.topic("pay").topic_id
 
