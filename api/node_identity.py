@@ -25,6 +25,7 @@ from broker.configuration.meta_properties import (
 from broker.configuration.node_config import NodeConfig
 from broker.formation.formation_users import drop_users, plan_users, with_credentials
 from broker.formation.voter_formation import VoterFormation, cluster_of_records, is_dialed_by_cluster
+from kraft.background.tasks import Tasks, raise_bug
 
 ALONE_S: Final = 1.0
 """If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
@@ -63,7 +64,7 @@ async def _form_with_others(config: NodeConfig, cluster_id: str, systemd: System
     """Wait for the other voters. Meanwhile the service counts as started, since an operator starts them one by one."""
     loop = asyncio.get_running_loop()
     waiting = loop.call_later(ALONE_S, systemd.started, "waits for the other voters")
-    watchdog = loop.create_task(systemd.keep_alive())
+    watchdog = Tasks(raise_bug).start(systemd.keep_alive(), "watchdog")
     try:
         await VoterFormation(config, cluster_id).run()
     finally:

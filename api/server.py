@@ -1,8 +1,8 @@
 """The process of one node: reads the configuration, starts the node and its listeners, and runs until a signal.
 
-The quorum starts first, because elections take time, and the listeners last. To stop, the node becomes not ready, hands
-over its leaderships, answers waiting requests and flushes. An invalid configuration or data directory exits with 2, a
-port in use or a failing disk with 1, each with one line on stderr.
+`served_node.py` has the order of start and stop; this module adds what only a process has: signals, systemd, the log
+file and exit codes. An invalid configuration or data directory exits with 2, a port in use or a failing disk with 1,
+each with one line on stderr.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
-from api.exit_messages import StartError, cannot_join_quorum, cannot_listen, full_disk_message
+from api.exit_messages import StartError, full_disk_message
 from api.garbage_collection import GarbageCollection
 from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
@@ -27,6 +27,7 @@ from api.kafka.registry import SERVED
 from api.kafka.settings import KafkaSettings
 from api.node_identity import ALONE_S, format_node, identity_of, name_metadata_directory
 from api.node_tls import NodeTls, admit_older_brokers, read_node_tls
+from api.served_node import FIRST_USERS_S, READY_POLL_S, ServedNode
 from api.systemd import Systemd
 from broker import event_log, log_file
 from broker.access.first_user import create_first_user
@@ -36,7 +37,6 @@ from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import (
     Formation,
     MetaProperties,
-    forget_formation,
     read_meta_properties,
 )
 from broker.configuration.node_config import NodeConfig
@@ -45,11 +45,11 @@ from broker.fetches.partition_fetches import READ_ALL_S
 from broker.formation.formation_users import create_users
 from broker.machine import THIS_MACHINE
 from broker.node import Node
+from broker.steps import first_results
 from kraft.errors import DamagedError, OlderCopyError, OtherHistoryError, WrongVotersError
 from kraft.formation import set_journal_aside
 from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
-from metadata.image import Endpoint
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -60,12 +60,7 @@ if TYPE_CHECKING:
 EXIT_OK: Final = 0
 EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
-READY_POLL_S: Final = 0.01
 NOT_READY_LOG_S: Final = 10.0
-DRAIN_S: Final = 5.0
-STOP_S: Final = 8.0
-"""The time for the handover and the drain together: Docker kills a container that has not stopped after 10 s."""
-FIRST_USER_S: Final = 10.0
 KAFKA_IDLE_S: Final = 600.0
 """As in Kafka, whose clients close idle connections after 9 minutes."""
 HTTP_IDLE_S: Final = 75.0
@@ -177,13 +172,13 @@ async def _serve(
     is_new: bool,
 ) -> int:
     process = _Process(config, tls, identity, formation, parent, systemd=systemd, announcement=announcement)
-    collection = asyncio.create_task(GarbageCollection().run())
     try:
-        await process.start()
-        return await process.run(is_new=is_new)
+        await process.start(is_new=is_new)
+        await process.run()
     finally:
         await process.stop()
-        collection.cancel()
+    process.exit_if_failed()  # a bug may also show while the node stops
+    return EXIT_OK
 
 
 class _Process:
@@ -210,38 +205,42 @@ class _Process:
             per_address_max=config.max_connections_per_ip,
             overrides=config.max_connections_per_ip_overrides,
         )
-        self._listeners: list[HttpListener | KafkaListener] = []
         self._identity = identity
-        self._forms_cluster = formation is not None
         self._parent = parent
         self._systemd = systemd
         self._node = Node(config, identity, formation, THIS_MACHINE if parent is None else parent.machine)
         self._node.dynamic_config.observe(self._on_config_change)
         admit_older_brokers(config, tls, lambda: self._node.image)
+        self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
+        self._tasks = self._node.tasks.child()
+        """These end as soon as the node is asked to stop."""
 
-    async def start(self) -> None:
+    async def start(self, *, is_new: bool) -> None:
+        """`is_new`: this process has formatted the node."""
+        self._node.tasks.start(GarbageCollection().run(), "garbage collection")
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._on_signal, number)
         if self._parent is None:
             self._loop.add_signal_handler(signal.SIGHUP, self._certificates.reload)
-        config = self._config
-        try:
-            await self._node.start_quorum()
-        except OSError as error:
-            raise StartError(cannot_join_quorum(error, config)) from error
+        config, admin = self._config, partial(self._node.admin, timeout_s=FIRST_USERS_S)
+        users = create_users(config.node_directory, admin, self._known_users, is_forming=is_new)
+        await self._served.start(
+            dict(zip(self._new_kafka_listeners(), config.advertised_kafka, strict=True)),
+            self._new_http_listeners,
+            advertised_http=config.advertised_http,
+            replication_tls=self._tls.fetcher,
+            first_users=self._tasks.start(users, "first users"),
+        )
         if self._parent is not None:
             self._parent.take_orders(self._node)
-        if self._forms_cluster:
-            forget_formation(config.node_directory)
         with contextlib.suppress(OSError):  # only Kafka's tools read it
             name_metadata_directory(config, self._identity, self._node.quorum.status().directory_id)
-        self._kafka = KafkaContext(self._node, _kafka_settings(config), connections=self._connections)
-        kafka = await self._open_kafka_listeners()
-        await self._open_http_listeners()
-        http = Endpoint(config.advertised_http.host, config.advertised_http.port)
-        await self._node.start(http=http, listeners=kafka, replication_tls=self._tls.fetcher)
-        self._node.listeners_open = True
+        self._tasks.start(self._announce_when_ready(), "announcement")
+        self._tasks.start(self._rotate_log(), "log rotation")
+        self._tasks.start(self._certificates.run(), "certificate renewal")
+        self._tasks.start(create_first_user(config.node_directory, admin), "first user")
+        self._tasks.start(self._systemd.keep_alive(), "watchdog")
 
     def _on_config_change(self, config: NodeConfig) -> None:
         """Apply settings that an operator changed at run time; the limit of file descriptors still caps connections."""
@@ -249,93 +248,60 @@ class _Process:
         self._connections.connections_max = fitting.max_connections
         self._connections.per_address_max = fitting.max_connections_per_ip
 
-    async def _open_kafka_listeners(self) -> dict[str, Endpoint]:
-        """Start the listeners; returns the advertised endpoints by name. Requests wait until `_serve_when_ready`."""
-        config, advertised = self._config, {}
+    def _new_kafka_listeners(self) -> list[KafkaListener]:
+        config = self._config
         apis = SERVED if self._parent is None else self._parent.failing.served(SERVED)
-        for at, public in zip(config.kafka_listeners, config.advertised_kafka, strict=True):
-            is_replication = at.name == config.replication_listener
-            security = config.listener_security[at.name]
-            listener = KafkaListener(
-                self._kafka,
-                at,
-                is_replication=is_replication,
-                tls=self._tls.kafka.get(at.name),
-                security=security,
+        return [
+            KafkaListener(
+                self._served.kafka,
+                address,
+                is_replication=address.name == config.replication_listener,
+                tls=self._tls.kafka.get(address.name),
+                security=config.listener_security[address.name],
                 apis=apis,
             )
-            try:
-                await listener.start()
-            except OSError as error:
-                raise StartError(cannot_listen("Kafka", str(at), error)) from error
-            self._listeners.append(listener)
-            advertised[at.name] = Endpoint(public.host, public.port or listener.port)
-        return advertised
+            for address in config.kafka_listeners
+        ]
 
-    async def _open_http_listeners(self) -> None:
-        """Start the listeners. The import of aiohttp takes long, and the quorum elects its leader meanwhile."""
+    def _new_http_listeners(self) -> "list[HttpListener]":
         import_http_api()
-        from api.http.app import create_app  # noqa: PLC0415 - see above
-        from api.http.groups.lag_history import LAG_HISTORY  # noqa: PLC0415 - see above
-        from api.http.listener import HttpListener  # noqa: PLC0415 - see above
+        from api.http.app import create_app  # noqa: PLC0415 - see `ServedNode.start`
+        from api.http.listener import HttpListener  # noqa: PLC0415 - the same
 
         app = create_app(self._node, _http_settings(self._config, self._tls))
         if self._parent is not None:
             app.middlewares.append(self._parent.failing.middleware())
-        for at in self._config.http_listeners:
-            listener = HttpListener(
-                app,
-                at.host,
-                at.port,
-                ssl_context=self._tls.listener if at.tls else None,
-                connections=self._connections,
-            )
-            try:
-                await listener.start()
-            except OSError as error:
-                raise StartError(cannot_listen("HTTP", str(at), error)) from error
-            self._listeners.append(listener)
-        app[LAG_HISTORY].start()
+        return [
+            HttpListener(app, at.host, at.port, self._tls.listener if at.tls else None, connections=self._connections)
+            for at in self._config.http_listeners
+        ]
 
-    async def run(self, *, is_new: bool) -> int:
-        """Run until a signal or a failure; returns the exit code, or raises OtherHistoryError.
-
-        `is_new`: this process has formatted the node.
-        """
-        admin = partial(self._node.admin, timeout_s=FIRST_USER_S)
-        users = self._loop.create_task(
-            create_users(self._config.node_directory, admin, self._known_users, is_forming=is_new)
-        )
-        ready = self._loop.create_task(self._serve_when_ready(users))
-        stop = self._loop.create_task(self._stop_requested.wait())
-        failed = self._loop.create_task(self._node.failed.wait())
-        log_rotation = self._loop.create_task(self._rotate_log())
-        renewal = self._loop.create_task(self._certificates.run())
-        first_user = self._loop.create_task(create_first_user(self._config.node_directory, admin))
-        watchdog = self._loop.create_task(self._systemd.keep_alive())
-        await asyncio.wait({stop, failed}, return_when=asyncio.FIRST_COMPLETED)
-        for task in (ready, stop, failed, log_rotation, users, first_user, renewal, watchdog):
-            task.cancel()
+    async def run(self) -> None:
+        """Run until a signal or a failure. Raises OtherHistoryError or OlderCopyError if the node must start again."""
+        await first_results((self._stop_requested.wait(), self._node.failed.wait()))
+        self._tasks.cancel()
         if isinstance(error := self._node.failure, OtherHistoryError | OlderCopyError):
-            await asyncio.gather(*(listener.drain(ALONE_S) for listener in self._listeners))
-            if self._stop_requested.is_set():
-                return EXIT_OK
-            raise error
-        if error is not None:
-            if isinstance(error, ForeignMetadataError | DamagedError | ConfigError):
-                _refuse(error, EXIT_FAILURE)
-            else:
-                self._log.error("node failed", exc_info=error)
-                reason = full_disk_message(error, self._config) or repr(error)
-                _refuse(StartError(f"node {self._config.node_id} stops: {reason}"), EXIT_FAILURE)
-            os._exit(EXIT_FAILURE)  # open requests have an unknown outcome, which waiting would not change
+            await self._served.drain(ALONE_S)
+            if not self._stop_requested.is_set():
+                raise error
+            return
+        self.exit_if_failed()
         self._log.info("stopping")
         self._systemd.stopping()
-        drain_until_s = self._loop.time() + STOP_S
-        await self._node.hand_over()
-        drain_s = min(DRAIN_S, max(0.0, drain_until_s - self._loop.time()))
-        await asyncio.gather(*(listener.drain(drain_s) for listener in self._listeners))
-        return EXIT_OK
+        await self._served.leave()
+
+    def exit_if_failed(self) -> None:
+        """End the process at once after a bug: open requests have an unknown outcome, which no wait would change."""
+        error = self._node.failure
+        if error is None or isinstance(error, OtherHistoryError | OlderCopyError):
+            return
+        if isinstance(error, ForeignMetadataError | DamagedError | ConfigError):
+            _refuse(error, EXIT_FAILURE)
+        else:
+            self._log.error("node failed", exc_info=error)
+            reason = full_disk_message(error, self._config) or repr(error)
+            _refuse(StartError(f"node {self._config.node_id} stops: {reason}"), EXIT_FAILURE)
+        os._exit(EXIT_FAILURE)
 
     async def _rotate_log(self) -> None:
         while True:
@@ -346,24 +312,18 @@ class _Process:
                 self._log.warning("log file not rotated", reason=str(error))
 
     async def stop(self) -> None:
-        for listener in self._listeners:
-            await listener.stop()
-        await self._node.stop()
+        await self._tasks.close()
+        await self._served.stop()
         self._log.info("stopped")
 
     def _known_users(self) -> Users | None:
         return None if self._node.broker_epoch is None else self._node.image.access.users
 
-    async def _serve_when_ready(self, users: asyncio.Task[None]) -> None:
-        """Answer Kafka clients once this broker is in service: its metadata could mislead them before.
-
-        A new cluster gets its `users` first, since a refused login is fatal to clients.
-        """
+    async def _announce_when_ready(self) -> None:
+        """Tell systemd and the log why the node is not ready, and then that it is."""
         log_at_s = self._loop.time() + NOT_READY_LOG_S
         alone_at_s = self._loop.time() + ALONE_S
         while reasons := self._node.readiness():
-            if self._node.can_answer_clients and users.done():
-                self._kafka.serve()
             if self._loop.time() >= log_at_s:
                 self._log.warning("not ready yet", reasons=reasons)
                 log_at_s += NOT_READY_LOG_S
@@ -373,8 +333,8 @@ class _Process:
             elif self._loop.time() >= alone_at_s:
                 self._systemd.started("waits for other voters: the metadata quorum has no leader")
             await asyncio.sleep(READY_POLL_S)
-        await asyncio.wait([users], timeout=FIRST_USER_S)
-        self._kafka.serve()
+        assert self._served.serving is not None
+        await self._served.serving
         self._systemd.started("ready")
         self._log.info(
             "ready",
@@ -417,7 +377,7 @@ def _kafka_settings(config: NodeConfig) -> KafkaSettings:
 
 
 def _http_settings(config: NodeConfig, tls: NodeTls) -> "HttpSettings":
-    from api.http.settings import HttpSettings  # noqa: PLC0415 - see _open_listeners
+    from api.http.settings import HttpSettings  # noqa: PLC0415 - see `ServedNode.start`
 
     return HttpSettings(
         header_deadline_s=config.http_header_timeout_ms / 1000,

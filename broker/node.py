@@ -23,7 +23,7 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.cluster_image import ClusterImage, OnImage
 from broker.configuration.controller_settings import controller_settings_of
 from broker.configuration.dynamic_config import DynamicConfig
-from broker.configuration.meta_properties import Formation, MetaProperties
+from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
 from broker.configuration.node_config import NodeConfig
 from broker.controller.active_controller import ActiveController
 from broker.controller.controller_link import ControllerLink
@@ -98,6 +98,7 @@ class Node:
         self.broker_id = config.node_id
         self.cluster_id = identity.cluster_id
         self.is_draining = self.listeners_open = False
+        self._forms_cluster = formation is not None
         self.loop = asyncio.get_running_loop()
         self.tasks = Tasks(self.fail)
         """The owner of the node's background tasks; an exception in one of them stops the node."""
@@ -114,7 +115,11 @@ class Node:
         self.traffic = TrafficHistory(self.counts, self.clock, existing_topics=lambda: self.image.topic_ids)
         self.passwords = Passwords(lambda: self.image.access, threads=machine.threads)
         self.tokens = tokens_for(
-            config.tokens, clock=self.clock, threads=machine.threads, metadata_version=self._metadata_version
+            config.tokens,
+            self.tasks,
+            clock=self.clock,
+            threads=machine.threads,
+            metadata_version=self._metadata_version,
         )
         self._controller = ActiveController(self, Controller(controller_settings_of(config)))
         self._link = ControllerLink(self, self._controller.handle)
@@ -233,6 +238,8 @@ class Node:
             if part.on_image_change is not None:
                 self._cluster_image.observe(part.on_image_change)
         await self.quorum.start()
+        if self._forms_cluster:
+            forget_formation(self.config.node_directory)
         self.tasks.start(self._controller.run(), "controller")
 
     async def start(

@@ -55,7 +55,7 @@ class RaftMember:
         self._follower: LogFollower | None = None
         self._has_had_leader = False
         finish_setting_aside(Path(config.directory))
-        self.transport = PeerTransport(config, wake=self.wake)
+        self.transport = PeerTransport(config, wake=self.wake, on_bug=self._reports.failed)
         self.transport.on_later_generation = self._yield_to
         self.transport.on_member_claim = self._report_status_soon
         self.core = Core(

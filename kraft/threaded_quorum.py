@@ -18,6 +18,7 @@ from uuid import UUID
 
 import structlog
 
+from kraft.background.tasks import Tasks
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.generations import Standing, WholeLog
 from kraft.loop_call_queue import LoopCallQueue, settle
@@ -86,7 +87,7 @@ class ThreadedQuorum:
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._sequence = itertools.count()
         self._peer_requests: dict[asyncio.Future[bytes], SentRequest] = {}
-        self._serving: set[asyncio.Task[None]] = set()
+        self._serving = Tasks(self._fail)
         self._handler: Callable[[int, bytes], Awaitable[bytes]] | None = None
         self._role_callbacks: list[Callable[[RoleChange], None]] = []
         self._failure_callbacks: list[Callable[[BaseException], None]] = []
@@ -170,9 +171,7 @@ class ThreadedQuorum:
             _log.error("quorum thread did not stop in time", timeout_s=STOP_TIMEOUT_S)
             return
         self._thread.join()
-        for task in list(self._serving):
-            task.cancel()
-        await asyncio.gather(*self._serving, return_exceptions=True)
+        await self._serving.close()
 
     def _run_thread(self) -> None:
         try:
@@ -351,9 +350,7 @@ class ThreadedQuorum:
         if self._handler is None or not self._is_open:
             reply(Outcome.NOT_STARTED, b"not ready for requests yet")
             return
-        task = self._node_loop.create_task(self._run_handler(self._handler, node_id, payload, reply))
-        self._serving.add(task)
-        task.add_done_callback(self._serving.discard)
+        self._serving.start(self._run_handler(self._handler, node_id, payload, reply), "request of a peer")
 
     async def _run_handler(
         self, handler: Callable[[int, bytes], Awaitable[bytes]], node_id: int, payload: bytes, reply: Reply

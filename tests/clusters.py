@@ -16,12 +16,12 @@ from api.http.settings import HttpSettings
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.settings import KafkaSettings
+from api.served_node import ServedNode
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config import load_config
 from broker.configuration.config_values import Listener
 from broker.configuration.meta_properties import (
     MetaProperties,
-    forget_formation,
     format_directory,
     new_cluster_id,
     read_formation,
@@ -30,7 +30,7 @@ from broker.configuration.meta_properties import (
 from broker.node import Node
 from cli.local.ports import free_ports
 from metadata.answers import TopicCreated
-from metadata.image import Endpoint, Topic
+from metadata.image import Topic
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.waiting import until
 
@@ -84,7 +84,7 @@ class RealNode:
         self.clients = self._kafka_listener("CLIENTS", is_replication=False)
         self.http = None if http is None else HttpListener(create_app(node, http), LOOPBACK, 0)
         self.is_up = True
-        self._serving: asyncio.Task[None] | None = None
+        self._served = ServedNode(self.context)
 
     def _kafka_listener(self, name: str, *, is_replication: bool) -> KafkaListener:
         security = self._security.get(name, OPEN)
@@ -92,25 +92,13 @@ class RealNode:
             self.context, Listener(name, LOOPBACK, 0), is_replication=is_replication, security=security
         )
 
-    @property
-    def _listeners(self) -> list[KafkaListener | HttpListener]:
-        return [one for one in (self.listener, self.clients, self.http) if one is not None]
-
     async def start(self) -> None:
         """Returns before the broker is registered: that needs a majority of the voters."""
-        await self.node.start_quorum()
-        forget_formation(self.node.config.node_directory)
-        for listener in self._listeners:
-            await listener.start()
-        endpoints = {one.listener_context.name: Endpoint(LOOPBACK, one.port) for one in (self.listener, self.clients)}
-        http = Endpoint(LOOPBACK, 1 if self.http is None else self.http.port)
-        await self.node.start(http=http, listeners=endpoints)
-        self.node.listeners_open = True
-        self._serving = asyncio.create_task(self._serve())
-
-    async def _serve(self) -> None:
-        await until(lambda: self.node.can_answer_clients)
-        self.context.serve()
+        await self._served.start(
+            {listener: listener.address for listener in (self.listener, self.clients)},
+            lambda: [] if self.http is None else [self.http],
+            advertised_http=Listener("http", LOOPBACK, 1 if self.http is None else 0),
+        )
 
     @property
     def is_ready(self) -> bool:
@@ -122,17 +110,13 @@ class RealNode:
 
     async def leave(self) -> None:
         """As a process does on SIGTERM."""
-        await self.node.hand_over()
-        await asyncio.gather(*(listener.drain(5.0) for listener in self._listeners))
+        await self._served.leave()
         await self.stop()
 
     async def stop(self) -> None:
         if self.is_up:
             self.is_up = False
-            if self._serving is not None:
-                self._serving.cancel()
-            await asyncio.gather(*(listener.stop() for listener in self._listeners))
-            await self.node.stop()
+            await self._served.stop()
 
 
 class RealCluster:

@@ -34,7 +34,6 @@ class ParentProcess:
         self.machine = Machine(clock=self._clock)
         self._channel = channel
         self._node: Node
-        self._answering: asyncio.Task[None] | None = None
         self._orders: dict[str, Callable[..., Awaitable[None]]] = {
             "wait": self._wait,
             "fail": self._fail,
@@ -56,7 +55,7 @@ class ParentProcess:
             content, pipes = b"", []
         if not content:
             os._exit(0)  # the parent has ended, and with it the purpose of this node
-        self._answering = asyncio.get_running_loop().create_task(self._answer(json.loads(content), pipes))
+        self._node.tasks.start(self._answer(json.loads(content), pipes), "order of the parent process")
 
     async def _answer(self, order: dict[str, Any], pipes: list[int]) -> None:
         answer = {}

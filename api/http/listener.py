@@ -21,6 +21,7 @@ from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
 from api.http.routing.dispatch import DISPATCHER
 from broker.batch_checks import BatchSample
+from broker.configuration.config_values import Listener
 from broker.event_log import logger
 from kraft.closing_ports import close_port
 
@@ -233,8 +234,7 @@ class HttpListener:
         connections: ConnectionCount | None = None,
     ) -> None:
         self._app = app
-        self._host = host or None
-        self._port = port
+        self.address = Listener("http" if ssl_context is None else "https", host or "", port)
         self._ssl_context = ssl_context
         self._settings = app[CONTEXT].settings
         self._count = connections or ConnectionCount(
@@ -261,8 +261,8 @@ class HttpListener:
         self._connections = GuardedServer(self._app, self._count)
         self._server = await asyncio.get_running_loop().create_server(
             self._connections,
-            self._host,
-            self._port,
+            self.address.host or None,
+            self.address.port,
             ssl=self._ssl_context,
             ssl_handshake_timeout=self._settings.header_deadline_s if self._ssl_context else None,
             backlog=self._settings.backlog,

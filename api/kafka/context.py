@@ -2,10 +2,8 @@
 
 import asyncio
 import random
-import ssl
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final, Protocol
-from uuid import UUID
+from typing import Final, Protocol
 
 from api.connection_count import ConnectionCount
 from api.kafka.flow.bytes_in_flight import BytesInFlight
@@ -17,89 +15,21 @@ from api.kafka.led_replicas import LedReplicas
 from api.kafka.pattern_matches import PatternMatches
 from api.kafka.settings import KafkaSettings
 from broker.access.allowed_topics import AllowedTopics
-from broker.access.audit import Audit
-from broker.access.authorizer import Authorizer
 from broker.access.identity import Identity
 from broker.access.listener_security import OPEN, ListenerSecurity
-from broker.access.passwords import Passwords
-from broker.access.quota_usage import QuotaUsage
 from broker.access.read_rights import ReadRights
-from broker.async_purgatory import AsyncPurgatory
-from broker.calls.broker_calls import BrokerCalls
-from broker.configuration.node_config import NodeConfig
-from broker.controller.producer_ids import ProducerIds
-from broker.disks.log_directories import DirectoryState
 from broker.event_log import logger
 from broker.fetches.fetch_sessions import EPOCH_MAX, FetchSessions
 from broker.fetches.fetch_values import Follower
 from broker.fetches.partition_fetches import FetchSet, PartitionFetches
-from broker.groups.host import GroupHost
-from broker.health.condition import Condition
-from broker.leadership_handover import LeadershipHandover
-from broker.machine import Machine
-from broker.metrics import BrokerCounts
-from broker.replication.replica import Replica
-from broker.schemas.client import SchemaClient
-from broker.shares.service import Shares
+from broker.node import Node
 from broker.shares.sessions import ShareSessions
-from broker.transactions.host import TransactionHost
-from broker.transactions.participant import Participant
-from kraft.quorum import MetadataQuorum
-from metadata.answers import AdminAnswer
-from metadata.image import Broker, Endpoint, Image, Topic
-from metadata.requests import AdminRequest
+from metadata.image import Broker, Endpoint
 from wire.messages import ApiKey
 from wire.messages.sasl_authenticate import SaslAuthenticateResponse
 from wire.messages.sasl_handshake import SaslHandshakeResponse
 
-if TYPE_CHECKING:
-    from broker.access.tokens import Tokens
-
-
 REFUSALS_REMEMBERED_MAX: Final = 1_000
-
-
-class KafkaNode(Protocol):
-    """The parts of `broker.node.Node` that the Kafka API uses."""
-
-    broker_id: int
-    cluster_id: str
-    quorum: MetadataQuorum
-    purgatory: AsyncPurgatory
-    producer_ids: ProducerIds
-    groups: GroupHost
-    shares: Shares
-    transactions: TransactionHost
-    participant: Participant
-    schemas: SchemaClient
-    calls: BrokerCalls
-    config: NodeConfig
-    authorizer: Authorizer
-    audit: Audit
-    passwords: Passwords
-    tokens: "Tokens | None"
-    quota_usage: QuotaUsage
-    counts: BrokerCounts
-    condition: Condition
-    handover: LeadershipHandover
-    replication_tls: ssl.SSLContext | None
-    machine: Machine
-
-    def directory_states(self) -> list[DirectoryState]: ...
-
-    @property
-    def image(self) -> Image: ...
-
-    @property
-    def broker_epoch(self) -> int | None: ...
-
-    def replica(self, topic_id: UUID, partition: int, /) -> Replica: ...
-
-    def presumed_leader(self, image: Image, topic: Topic, partition: int, /) -> Broker | None: ...
-
-    async def admin(self, request: AdminRequest, *, timeout_s: float) -> AdminAnswer: ...
-
-    def fail(self, error: BaseException, /) -> None: ...
 
 
 class Refusals:
@@ -123,7 +53,7 @@ class Refusals:
 class KafkaContext:
     def __init__(
         self,
-        node: KafkaNode,
+        node: Node,
         settings: KafkaSettings,
         *,
         connections: ConnectionCount | None = None,

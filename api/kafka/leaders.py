@@ -4,8 +4,9 @@ from collections.abc import Collection, Iterable
 from typing import Final
 from uuid import UUID
 
-from api.kafka.context import Caller, KafkaNode, ListenerContext
+from api.kafka.context import Caller, ListenerContext
 from api.kafka.led_replicas import topic_by_id, topic_by_name
+from broker.node import Node
 from broker.replication.replica import Replica
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
@@ -53,7 +54,7 @@ def code_by_name(code: ErrorCode) -> ErrorCode:
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if code is ErrorCode.UNKNOWN_TOPIC_ID else code
 
 
-def current_leader(node: KafkaNode, topic_id: UUID | None, partition: int) -> LeaderIdAndEpoch:
+def current_leader(node: Node, topic_id: UUID | None, partition: int) -> LeaderIdAndEpoch:
     """Return the leader and its epoch from the image; (-1, -1) if it is unknown."""
     image = node.image
     state = None if topic_id is None else image.partition(topic_id, partition)
@@ -65,7 +66,7 @@ def current_leader(node: KafkaNode, topic_id: UUID | None, partition: int) -> Le
     return LeaderIdAndEpoch(state.leader, state.leader_epoch)
 
 
-def reachable_leader(node: KafkaNode, image: Image, topic: Topic, partition: int, reachable: Collection[int]) -> int:
+def reachable_leader(node: Node, image: Image, topic: Topic, partition: int, reachable: Collection[int]) -> int:
     """Return the leader to which clients should send requests; -1 if none is reachable."""
     leader = node.presumed_leader(image, topic, partition)
     return -1 if leader is None or leader.broker_id not in reachable else leader.broker_id

@@ -40,7 +40,7 @@ class KafkaListener:
             context, address.name, is_replication=is_replication, served=VERSIONS, security=security
         )
         self._context = context
-        self._address = address
+        self.address = address
         self._tls = tls
         self._apis = apis
         self._connections: dict[KafkaConnection | LoginConnection, None] = {}
@@ -69,8 +69,8 @@ class KafkaListener:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
         self._server = await asyncio.get_running_loop().create_server(
             self._connect,
-            self._address.host or None,
-            self._address.port,
+            self.address.host or None,
+            self.address.port,
             ssl=self._tls,
             ssl_handshake_timeout=HANDSHAKE_DEADLINE_S if self._tls else None,
             backlog=self._context.settings.backlog,

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller
 from api.kafka.flow.mutation_quota import MutationQuota
 from api.kafka.leaders import reachable_leader
 from api.kafka.lists.in_parts import InParts
@@ -24,6 +24,7 @@ from api.kafka.lists.list_rule import Answer, Handler
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
+from broker.node import Node
 from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin, gather
 from metadata.image import Endpoint, Image, Partition, Topic
@@ -149,9 +150,7 @@ def controller_among(caller: Caller, reachable: Collection[int]) -> int:
 
 
 class _TopicDescriptions:
-    def __init__(
-        self, node: KafkaNode, image: Image, reachable: Mapping[int, Endpoint], *, with_operations: bool
-    ) -> None:
+    def __init__(self, node: Node, image: Image, reachable: Mapping[int, Endpoint], *, with_operations: bool) -> None:
         self._pace = Pace()
         self._node = node
         self._image = image

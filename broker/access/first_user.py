@@ -42,7 +42,10 @@ async def create_first_user(directory: Path, admin: Admin) -> None:
         logger().error("first user not created", file=str(path), reason=str(error))
         return
     await create_user(request, admin)
-    path.unlink(missing_ok=True)
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        logger().error("file of the first user not deleted", file=str(path), reason=str(error))
 
 
 async def create_user(request: AlterUserRequest, admin: Admin) -> None:

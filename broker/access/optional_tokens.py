@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from broker.access.token_settings import TokenSettings
 from broker.clock import Clock
+from kraft.background.tasks import Tasks
 
 if TYPE_CHECKING:
     from broker.access.tokens import Tokens
@@ -13,6 +14,7 @@ if TYPE_CHECKING:
 
 def tokens_for(
     settings: TokenSettings,
+    tasks: Tasks,
     *,
     clock: Clock,
     threads: Callable[[int, str], Executor],
@@ -23,4 +25,4 @@ def tokens_for(
         return None
     from broker.access.tokens import Tokens  # noqa: PLC0415 - see above
 
-    return Tokens(settings, clock=clock, threads=threads, metadata_version=metadata_version)
+    return Tokens(settings, tasks, clock=clock, threads=threads, metadata_version=metadata_version)

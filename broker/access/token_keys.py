@@ -25,6 +25,8 @@ from jwt.exceptions import PyJWTError
 from broker.access.token_settings import TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
+from kraft.background.backoff import Backoff
+from kraft.background.tasks import Tasks
 from kraft.tls.contexts import public_client_context
 
 ALGORITHMS: Final = (
@@ -52,7 +54,13 @@ class SigningKey(NamedTuple):
 
 class TokenKeys:
     def __init__(
-        self, settings: TokenSettings, *, clock: Clock, executor: Executor, read: Callable[[str], bytes] | None = None
+        self,
+        settings: TokenSettings,
+        tasks: Tasks,
+        *,
+        clock: Clock,
+        executor: Executor,
+        read: Callable[[str], bytes] | None = None,
     ) -> None:
         self._settings = settings
         self._clock = clock
@@ -61,7 +69,8 @@ class TokenKeys:
         self._keys: tuple[SigningKey, ...] = ()
         self.are_current = False
         """Whether the last read succeeded."""
-        self._backoff_ms = settings.retry_backoff_ms
+        self._tasks = tasks
+        self._backoff = Backoff(settings.retry_backoff_ms / 1000, settings.retry_backoff_ms_max / 1000)
         self._reading: asyncio.Task[None] | None = None
         self._next_read: asyncio.TimerHandle | None = None
         self._paid_until_ms = float("-inf")
@@ -108,7 +117,7 @@ class TokenKeys:
         if self._next_read is not None:
             self._next_read.cancel()
         if self._reading is None:
-            self._reading = asyncio.get_running_loop().create_task(self._read_keys(), name="token keys")
+            self._reading = self._tasks.start(self._read_keys(), "token keys")
         return self._reading
 
     async def _read_keys(self) -> None:
@@ -117,13 +126,12 @@ class TokenKeys:
             self._keys = parse_key_set(await loop.run_in_executor(self._executor, self._read, settings.keys_url))
         except Exception as error:  # noqa: BLE001 - whatever the provider sends, the next read must come
             _log.warning("token keys not loaded", url=settings.keys_url, reason=str(error)[:300])
-            self.are_current, wait_ms = False, self._backoff_ms
-            self._backoff_ms = min(2 * self._backoff_ms, settings.retry_backoff_ms_max)
+            self.are_current, wait_s = False, self._backoff.take_s()
         else:
-            self.are_current, wait_ms = True, settings.refresh_ms
-            self._backoff_ms = settings.retry_backoff_ms
+            self.are_current, wait_s = True, settings.refresh_ms / 1000
+            self._backoff.reset()
         self._reading = None
-        self._next_read = loop.call_later(wait_ms / 1000, self._start_read)
+        self._next_read = loop.call_later(wait_s, self._start_read)
 
 
 def parse_key_set(content: bytes) -> tuple[SigningKey, ...]:

@@ -18,6 +18,7 @@ from broker.access.token_keys import ALGORITHMS, SigningKey, TokenKeys
 from broker.access.token_settings import ANY_AUDIENCE, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
+from kraft.background.tasks import Tasks
 from metadata.access.user_names import has_control_character
 from metadata.image import OPERATIONS_METADATA_VERSION
 
@@ -44,6 +45,7 @@ class Tokens:
     def __init__(
         self,
         settings: TokenSettings,
+        tasks: Tasks,
         *,
         clock: Clock,
         threads: Callable[[int, str], Executor],
@@ -56,7 +58,7 @@ class Tokens:
         self._settings = settings
         self._clock = clock
         self._executor = threads(1, "token-keys")
-        self._keys = TokenKeys(settings, clock=clock, executor=self._executor, read=read)
+        self._keys = TokenKeys(settings, tasks, clock=clock, executor=self._executor, read=read)
         self._signatures = PyJWS(algorithms=list(ALGORITHMS))
 
     async def verify(self, text: str) -> VerifiedToken:

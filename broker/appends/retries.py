@@ -1,11 +1,11 @@
 """Repeats the steps of a transaction while leaders and coordinators change; the caller sets the deadline."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, TypeVar
 
 from broker.errors import OutcomeUnknownError
 from broker.transactions.host import RETRIABLE
+from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 
 T = TypeVar("T")
@@ -21,7 +21,7 @@ class Retries:
         self.should_give_up = should_give_up
         self.reason = "the brokers have not answered yet"
         """Why the last step failed."""
-        self._pause_s = FIRST_PAUSE_S
+        self._backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, factor=1.5)
 
     async def run(self, step: Callable[[], Awaitable[T]], retriable: Collection[ErrorCode] = RETRIABLE) -> T:
         """Return the step's result, or raise its first error that is not `retriable`."""
@@ -37,5 +37,4 @@ class Retries:
     async def pause(self) -> None:
         if self.should_give_up():
             raise TimeoutError
-        await asyncio.sleep(self._pause_s)
-        self._pause_s = min(1.5 * self._pause_s, PAUSE_S_MAX)
+        await self._backoff.pause()

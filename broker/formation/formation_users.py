@@ -70,7 +70,10 @@ async def create_users(directory: Path, admin: Admin, known: Callable[[], Users 
     if is_forming or not users:
         requests = [AlterUserRequest(name=name, credentials=one, exists=False) for name, one in planned.items()]
         await asyncio.gather(*(create_user(request, admin) for request in requests))
-    drop_users(directory)
+    try:
+        drop_users(directory)
+    except OSError as error:
+        logger().error("file of the first users not deleted", reason=str(error))
 
 
 def _read(directory: Path) -> dict[str, Credentials]:

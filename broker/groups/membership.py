@@ -25,8 +25,8 @@ from broker.groups.classic.consumer_protocol import (
 from broker.groups.classic.member import Joining
 from broker.groups.group import CONSUMER
 from broker.groups.host import GroupHost
+from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
-from metadata.image import Image
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
@@ -67,8 +67,8 @@ class Membership:
 
     def __init__(
         self,
+        node: NodeContext,
         groups: GroupHost,
-        image: Callable[[], Image],
         identity: Identity,
         *,
         revoking: Callable[[], Awaitable[None]],
@@ -83,7 +83,7 @@ class Membership:
         self.is_over = False
         self.refusal: ErrorCode | None = None
         self._groups = groups
-        self._image = image
+        self._node = node
         self._identity = identity
         self._revoking = revoking
         self._changed = changed
@@ -96,8 +96,7 @@ class Membership:
         self.topics = topics
         self._must_rejoin.set()
         if self._task is None:
-            name = f"member of {self._identity.group_id}"
-            self._task = asyncio.get_running_loop().create_task(self._run(), name=name)
+            self._task = self._node.tasks.start(self._run(), f"member of {self._identity.group_id}")
 
     async def leave(self) -> None:
         """Leave the group, so that it need not wait for the session timeout; no effect before `subscribe`."""
@@ -116,7 +115,9 @@ class Membership:
     async def _run(self) -> None:
         try:
             await self._take_part()
-        except Exception as error:  # noqa: BLE001 - a bug here costs one member, which its owner replaces
+        except AssertionError:
+            raise
+        except Exception as error:  # noqa: BLE001 - what other members send must not stop the node: it costs this member
             logger().error("group member failed", group=self._identity.group_id, exc_info=error)
             self.is_over = True
             self._clear_assignment()
@@ -227,7 +228,7 @@ class Membership:
         return [SyncGroupRequestAssignment(member_id, encode_assignment(own)) for member_id, own in divided.items()]
 
     def _counts_of(self, topics: Any) -> dict[str, int]:
-        image = self._image()
+        image = self._node.image
         return {name: 0 if (topic := image.topic(name)) is None else len(topic.partitions) for name in topics}
 
     async def _pause(self, seconds: float) -> None:

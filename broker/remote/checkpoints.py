@@ -28,7 +28,7 @@ from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
 from broker.remote.sweep import Settled, Sweep
 from broker.steps import collect
-from kraft.background.backoff import wait_for_event
+from kraft.background.backoff import pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
 from kraft.errors import QuorumError
 from metadata.image import Image
@@ -161,7 +161,7 @@ class Checkpoints:
                 written = await self._write() if is_due else None
             except FAILURES as error:
                 self._failures += 1
-                pause_s = min(TICK_S * 2 ** min(self._failures, 10), RETRY_MAX_S, self._interval_s)
+                pause_s = pause_after_s(self._failures, TICK_S, min(RETRY_MAX_S, self._interval_s))
                 self._retry_at_s = self._context.now_s + pause_s
                 if self._failures > 1 and str(error) != self._ownership.obstacle:
                     self._note_trouble("checkpoint", f"no checkpoint is written: {error}")

@@ -20,7 +20,7 @@ from broker.remote.reads import gap_reason
 from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
 from broker.replication.replica import Replica
 from broker.steps import Pace
-from kraft.background.backoff import wait_for_event
+from kraft.background.backoff import pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
 from logstore.log_config import KEEP_ALL
 from wire.errors import RefusedError
@@ -132,7 +132,7 @@ class Leaders:
             return
         self.failures += 1
         led.failure, led.failures_count = reason, led.failures_count + 1
-        pause_s = min(RETRY_FIRST_S * 2 ** min(led.failures_count, 10), RETRY_MAX_S)
+        pause_s = pause_after_s(led.failures_count, RETRY_FIRST_S, RETRY_MAX_S)
         led.retry_at_s = self._context.now_s + pause_s
         if led.failures_count == FAILURES_REPORTED:
             logger().error("partition not stored", log=led.log.name, reason=reason)

@@ -15,7 +15,7 @@ from archive.store import Store, StoreError
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.remote.context import RemoteContext
-from kraft.background.backoff import wait_for_event
+from kraft.background.backoff import Backoff, wait_for_event
 from metadata.remote.remote_changes import SeeStore
 from metadata.remote.remote_state import CheckpointToken
 from wire.errors import RefusedError
@@ -95,13 +95,14 @@ class Ownership:
 
     async def run(self, is_used: Callable[[], bool]) -> None:
         """Look regularly, and report the result to the quorum, until cancelled."""
-        pause_s = RETRY_FIRST_S
+        backoff = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         while True:
             if not is_used():
                 await wait_for_event(self._is_due, None)
                 continue
             if await self.confirm():
-                self._doubted_since_s, pause_s = None, RETRY_FIRST_S
+                self._doubted_since_s = None
+                backoff.reset()
                 self._on_owned()
             elif self._doubted_since_s is None:
                 self._doubted_since_s = self._context.now_s
@@ -109,8 +110,7 @@ class Ownership:
             if await self._report() and self.is_owner:
                 await wait_for_event(self._is_due, LOOK_S)
             else:
-                await wait_for_event(self._is_due, pause_s)
-                pause_s = min(2 * pause_s, RETRY_MAX_S)
+                await wait_for_event(self._is_due, backoff.take_s())
 
     async def _report(self) -> bool:
         """A store that fails changes nothing: it may be the right one. Returns whether the image is up to date."""

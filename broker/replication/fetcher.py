@@ -32,6 +32,7 @@ from broker.replication.leader_connection import LeaderConnection, open_connecti
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.round_size import GATHER_MS, RoundSize
+from kraft.background.backoff import pause_after_s
 from metadata.image import Endpoint
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
@@ -463,7 +464,7 @@ class LeaderFetcher:
         """Wait before the next attempt, or until the leader registers again."""
         if self._endpoint != endpoint:
             return
-        delay_s = min(self._settings.bounds.reconnect_ms / 1000 * 2 ** min(self._failures, 10), RECONNECT_S_MAX)
+        delay_s = pause_after_s(self._failures, self._settings.bounds.reconnect_ms / 1000, RECONNECT_S_MAX)
         if self._failures == 0:
             self._log.info("connection to leader closed", at=f"{endpoint.host}:{endpoint.port}", reason=str(error))
         self._failures += 1

@@ -15,6 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.calls import KnownSchema
 from broker.schemas.worker_process import WorkerProcess
+from kraft.background.backoff import Backoff
 from kraft.background.tasks import Tasks
 from schemas.copies import RegistryCopy
 from schemas.errors import Code, RegistryError
@@ -85,7 +86,7 @@ class SchemaClient:
         if self.is_foreign and isinstance(call, (*calls.ADDING_CALLS, calls.DeleteVersions)):
             message = "this node uses the registry of its setting schema.registry.url: change that one, or unset it"
             raise RegistryError(Code.NOT_PERMITTED, message)
-        deadline_s, pause_s, is_in_doubt = self._now_s() + wait_s, PAUSE_S, False
+        deadline_s, backoff, is_in_doubt = self._now_s() + wait_s, Backoff(PAUSE_S, PAUSE_S_MAX), False
         while True:
             try:
                 answer: Answer = await self._send(call)
@@ -93,13 +94,12 @@ class SchemaClient:
                 is_in_doubt |= isinstance(error, OutcomeUnknownError)
                 if error.code not in PASSING or (is_in_doubt and isinstance(call, calls.DeleteVersions)):
                     raise  # a second deletion would be refused, although the first one has worked
-                if self._now_s() + pause_s >= deadline_s:
+                if self._now_s() + backoff.next_s >= deadline_s:
                     kind = OutcomeUnknownError if is_in_doubt else RefusedError
                     raise kind(error.code, f"the schema registry is not available: {error.message}") from None
             else:
                 return answer
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            await backoff.pause()
 
     # ---- schemas by id
 

@@ -15,6 +15,7 @@ from cli.mirroring.partition_mirror import Append, EndAt, Fingerprint, Partition
 from cli.mirroring.source import Leader, LedPartition
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from kraft.background.backoff import Backoff
 from wire.record_batch import iterate_batches
 
 PAUSE_FIRST_S: Final = 0.1
@@ -50,18 +51,9 @@ class Totals:
     """Set when a topic here seems to be promoted or deleted."""
 
 
-class Backoff:
-    """The pauses between attempts, which grow until one succeeds."""
-
-    def __init__(self) -> None:
-        self._pause_s = 0.0
-
-    def next_pause_s(self) -> float:
-        self._pause_s = min(max(PAUSE_FIRST_S, 2 * self._pause_s), PAUSE_MAX_S)
-        return self._pause_s
-
-    def reset(self) -> None:
-        self._pause_s = 0.0
+def new_backoff() -> Backoff:
+    """Return the pauses of a mirror between its attempts at the source or at this cluster."""
+    return Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
 
 
 class Feed:
@@ -91,7 +83,7 @@ class Feed:
         """Whether the log must end exactly at the goal."""
         self.is_stopped = False
         self.fetch_due_s = 0.0
-        self.fetch_backoff = Backoff()
+        self.fetch_backoff = new_backoff()
         self.served_round = 0
         """The last fetch in which the partition did not lose its turn to others."""
         self._troubles = troubles
@@ -128,7 +120,7 @@ class Feed:
 
     async def run(self, end_offset: int) -> None:
         """`end_offset`: where the log is believed to end. Returns only after `stop`."""
-        backoff = Backoff()
+        backoff = new_backoff()
         while not self.is_stopped:
             pause_s = 0.0
             try:
@@ -143,7 +135,7 @@ class Feed:
                     failure.exit_code = ExitCode.UNAVAILABLE  # the feed will be ended
                     self._totals.topics_are_stale.set()
                 self._troubles.note(self.name, failure, side=HERE)
-                pause_s = backoff.next_pause_s()
+                pause_s = backoff.take_s()
             self.mirror, self._is_writing = None, False
             self._has_news.clear()
             await asyncio.sleep(pause_s)

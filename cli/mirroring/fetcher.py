@@ -6,7 +6,6 @@ asked for (M1).
 """
 
 import asyncio
-import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -18,6 +17,7 @@ from cli.mirroring.partition_mirror import PartitionMirror, StoppedError
 from cli.mirroring.source import Leader, Source, refusal
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from kraft.background.backoff import wait_for_event
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -206,15 +206,9 @@ class Fetcher:
         feed, context = one.feed, self._context
         if feed.leader == one.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
             context.troubles.note(feed.name, failure, side=AT_SOURCE)
-            feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.next_pause_s()
+            feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.take_s()
             if failure.exit_code is ExitCode.UNAVAILABLE:
                 context.leaders_are_stale.set()
-
-
-async def wait_for_event(event: asyncio.Event, timeout_s: float) -> None:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):
-            await event.wait()
 
 
 def _full_leaders(feeds: Iterable[Feed]) -> set[int | None]:

@@ -15,8 +15,8 @@ from cli.client.cluster_partitions import Row
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import names_text, time_text
 from cli.mirroring.acls import AclCopier
-from cli.mirroring.feed import HERE, Backoff, Feed, Totals
-from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher, wait_for_event
+from cli.mirroring.feed import HERE, Feed, Totals, new_backoff
+from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher
 from cli.mirroring.groups import GroupCopier
 from cli.mirroring.progress import MirrorProgress
 from cli.mirroring.source import Leader, Source
@@ -24,6 +24,8 @@ from cli.mirroring.target import Target, TargetPartition
 from cli.mirroring.topics import MirroredTopic, TopicFollower
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from kraft.background.backoff import wait_for_event
+from kraft.background.tasks import Tasks
 from wire.identifiers import NO_LEADER
 
 TOPICS_S: Final = 4.0
@@ -96,33 +98,27 @@ class MirrorRun:
             self._steps[SCHEMAS] = RegistryCopier(choices.registry, target, troubles, follows=not choices.stops).copy
         self._fetchers: dict[int, Fetcher] = {}
         self._feed_tasks: dict[Feed, asyncio.Task[None]] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks(self._on_bug)
         self._now_s = asyncio.get_running_loop().time
         self._bug: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def supervise(self, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` beside the tasks of the mirror, and end them with it."""
-        main = asyncio.ensure_future(work)
+        main = self._tasks.start(work, "mirror", may_raise=(Exception,))
         self._start(self._follow_leaders())
         self._start(self._every(SHOW_S, self._show))
         try:
             await asyncio.wait([main, self._bug], return_when=asyncio.FIRST_COMPLETED)
             (self._bug if self._bug.done() else main).result()
         finally:
-            for task in (tasks := [main, *self._tasks]):
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._tasks.close()
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        def on_done(task: asyncio.Task[None]) -> None:
-            self._tasks.discard(task)
-            if not task.cancelled() and (error := task.exception()) is not None and not self._bug.done():
-                self._bug.set_exception(error)
+        return self._tasks.start(work, "part of the mirror")
 
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(on_done)
-        return task
+    def _on_bug(self, error: BaseException) -> None:
+        if not self._bug.done():
+            self._bug.set_exception(error)
 
     # ---- a run without an end
 
@@ -161,10 +157,10 @@ class MirrorRun:
 
     async def _complete(self, subject: str, step: Step) -> None:
         """Repeat a step while that may help, at most for the timeout."""
-        deadline_s, backoff = self._now_s() + self._choices.timeout_s, Backoff()
+        deadline_s, backoff = self._now_s() + self._choices.timeout_s, new_backoff()
         while await self._attempt(subject, step) and self._now_s() < deadline_s:
             self._context.leaders_are_stale.set()
-            await asyncio.sleep(backoff.next_pause_s())
+            await backoff.pause()
 
     async def copy_once(self) -> None:
         """As `run_on`, with the groups' offsets after the records. What is missing afterwards has a trouble."""

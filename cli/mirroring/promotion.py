@@ -15,7 +15,7 @@ from broker.errors import ExpectedOffsetError
 from cli.client.cluster_partitions import Row, list_partitions, topic_path
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import lines_text, names_text
-from cli.mirroring.feed import Backoff
+from cli.mirroring.feed import new_backoff
 from cli.mirroring.mirror_run import MirrorRun
 from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.mirroring.source import LedPartition, Source
@@ -124,7 +124,7 @@ def _check_quiet(first: Mapping[Key, _Ends], now: Mapping[Key, _Ends]) -> None:
 
 async def _read_ends(source: Source, names: Sequence[str], timeout_s: float) -> dict[Key, _Ends]:
     """The ends of all partitions of these topics at the source; waits for its elections."""
-    deadline_s, backoff = time.monotonic() + timeout_s, Backoff()
+    deadline_s, backoff = time.monotonic() + timeout_s, new_backoff()
     while True:
         try:
             await source.refresh()
@@ -132,7 +132,7 @@ async def _read_ends(source: Source, names: Sequence[str], timeout_s: float) -> 
         except Failure as failure:
             if failure.exit_code is not ExitCode.UNAVAILABLE or time.monotonic() > deadline_s:
                 raise Failure(f"{failure.message}; {NOT_PROMOTED}", failure.exit_code) from None
-        await asyncio.sleep(backoff.next_pause_s())
+        await backoff.pause()
 
 
 async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]:

@@ -4,6 +4,9 @@ What counts as a failure, whether an unknown outcome may be repeated and when to
 """
 
 import asyncio
+from typing import Final
+
+DOUBLINGS_MAX: Final = 10
 
 
 class Backoff:
@@ -30,6 +33,11 @@ class Backoff:
     def reset(self) -> None:
         """Begin with the shortest pause again, after a success."""
         self.next_s = self._first_s
+
+
+def pause_after_s(failures_count: int, first_s: float, longest_s: float) -> float:
+    """Return the pause of a `Backoff` after this many earlier failures, for a caller that counts them anyway."""
+    return min(first_s * (1 << min(failures_count, DOUBLINGS_MAX)), longest_s)
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> None:

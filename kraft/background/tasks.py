@@ -17,6 +17,11 @@ from typing import Any, TypeVar
 Result = TypeVar("Result")
 
 
+def raise_bug(error: BaseException) -> None:
+    """An `on_bug` for the time before there is a node to stop: the loop logs the error at once."""
+    raise error
+
+
 class Tasks:
     """Tasks that are cancelled together. Call all methods on the loop that runs the tasks."""
 

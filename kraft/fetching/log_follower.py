@@ -16,6 +16,7 @@ import msgspec
 import structlog
 from crc32c import crc32c
 
+from kraft.background.tasks import Tasks
 from kraft.core import Core
 from kraft.errors import OtherHistoryError, OutcomeUnknown, PeerUnavailable
 from kraft.fetching.log_fetch import FetchLog, FetchSnapshot, LogSlice, SnapshotChunk, decode_answer, encode
@@ -52,8 +53,7 @@ class LogFollower:
         self._turn = core.config.node_id  # so that observers start with different voters
         self._avoid_until_s: dict[int, float] = {}
         self._leader_seen_at_s = 0.0
-        self.task = asyncio.get_running_loop().create_task(self._follow())
-        self.task.add_done_callback(self._on_follow_end)
+        self.task = Tasks(reports.failed).start(self._follow(), "log follower")
 
     @staticmethod
     def is_needed(core: Core) -> bool:
@@ -66,10 +66,6 @@ class LogFollower:
             if voter_id is None or not await self._ask(voter_id):
                 self._forget_silent_leader()
                 await asyncio.sleep(RETRY_S)
-
-    def _on_follow_end(self, task: "asyncio.Task[None]") -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._reports.failed(error)
 
     def _next_voter(self) -> int | None:
         """The leader if it is connected and answers, else the connected voters in turn."""

@@ -22,6 +22,8 @@ import structlog
 from msgspec import structs
 from pysyncobj.transport import Transport
 
+from kraft.background.backoff import Backoff
+from kraft.background.tasks import Tasks, raise_bug
 from kraft.closing_ports import close_port
 from kraft.peers.addresses import Addresses
 from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
@@ -66,7 +68,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     ready = True
 
-    def __init__(self, config: QuorumConfig, *, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, config: QuorumConfig, *, wake: Callable[[], None], on_bug: Callable[[BaseException], None] = raise_bug
+    ) -> None:
         super().__init__(None, None, [])
         self.requests = PeerRequests(self.connection_of)
         self.directory_ids: dict[int, UUID] = {}
@@ -93,6 +97,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._open: set[PeerConnection] = set()
         self._outbox: dict[PeerConnection, list[bytearray]] = {}
         self._outbox_bytes: dict[PeerConnection, int] = {}
+        self._tasks = Tasks(on_bug)
         self._dialers: dict[int, asyncio.Task[None]] = {}
         self._refusals: dict[int | None, str] = {}
         self._server: asyncio.Server | None = None
@@ -126,10 +131,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     async def stop(self) -> None:
         """Close the listener and all connections, and wait until their sockets are closed."""
         self.destroy()
-        dialers, connections = list(self._dialers.values()), list(self._open)
+        connections = list(self._open)
         self._dialers.clear()
         await asyncio.sleep(0)  # the port closes
-        await asyncio.gather(*dialers, return_exceptions=True)
+        await self._tasks.close()
         await asyncio.gather(*(connection.finished for connection in connections))
         if self._server is not None:
             await self._server.wait_closed()
@@ -141,8 +146,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._outbox_bytes.clear()
         if self._server is not None:
             close_port(self._server)
-        for dialer in self._dialers.values():
-            dialer.cancel()
+        self._tasks.cancel()
         for connection in list(self._open):
             connection.close()
 
@@ -247,12 +251,12 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             return
         node_ids = self._addresses.node_ids(has_leader=self._has_leader)
         for node_id in node_ids - self._dialers.keys():
-            self._dialers[node_id] = asyncio.get_running_loop().create_task(self._keep_connected(node_id))
+            self._dialers[node_id] = self._tasks.start(self._keep_connected(node_id), f"link to node {node_id}")
         for node_id in self._dialers.keys() - node_ids:
             self._dialers.pop(node_id).cancel()
 
     async def _keep_connected(self, node_id: int) -> None:
-        loop, retry_s = asyncio.get_running_loop(), FIRST_RETRY_S
+        loop, backoff = asyncio.get_running_loop(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         turns = itertools.count()
         if self._config.node_id < node_id:
             await asyncio.sleep(SECOND_DIAL_AT_START_S)
@@ -264,15 +268,15 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
                 await asyncio.shield(connection.finished)
             if connection is not None and connection.hello is not None:
                 # Back off if the link did not last: two processes with one node id replace each other's links.
-                retry_s = FIRST_RETRY_S if loop.time() - begun_s > SETTLED_S else retry_s
+                if loop.time() - begun_s > SETTLED_S:
+                    backoff.reset()
                 turns = itertools.count()
                 await asyncio.sleep(0 if self._config.node_id > node_id else SECOND_DIAL_S)
             elif node_id not in self._connections:
                 self._note_unreached(node_id, address, connection)
                 if connection is not None and connection.refused:
-                    retry_s = REFUSED_RETRY_S / len(addresses)
-            await asyncio.sleep(retry_s * random.uniform(0.5, 1.0))  # noqa: S311  # jitter, not a secret
-            retry_s = min(retry_s * 2, LAST_RETRY_S)
+                    backoff.next_s = REFUSED_RETRY_S / len(addresses)
+            await asyncio.sleep(backoff.take_s() * random.uniform(0.5, 1.0))  # noqa: S311  # jitter, not a secret
 
     def _note_unreached(self, node_id: int, address: Address, connection: PeerConnection | None) -> None:
         if connection is not None and not connection.refused:

@@ -6,12 +6,8 @@ from types import SimpleNamespace
 from broker.clock import SystemClock
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
-from kraft.background.tasks import Tasks
+from kraft.background.tasks import Tasks, raise_bug
 from metadata.image import Image
-
-
-def raise_bug(error: BaseException) -> None:
-    raise error
 
 
 def stand_in_node(**attributes: object) -> SimpleNamespace:

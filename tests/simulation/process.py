@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.settings import KafkaSettings
+from api.served_node import ServedNode
 from broker.configuration.config import load_config
 from broker.configuration.config_values import Listener
 from broker.configuration.meta_properties import MetaProperties
 from broker.configuration.node_config import NodeConfig
 from broker.node import Node
 from kraft.errors import OtherHistoryError
-from metadata.image import Endpoint
 from tests.simulation.machine import DISK, SimulatedMachine
 from tests.simulation.quorum import SimulatedQuorum
 from tests.simulation.tls import PlainTls
@@ -76,7 +76,7 @@ class SimulatedProcess:
         self._cluster = cluster
         self.kafka: KafkaContext | None = None
         self._is_started = self._is_terminated = False
-        self._listeners: list[KafkaListener] = []
+        self._served: ServedNode
         self._task = cluster.loop.create_task(
             self._run(), name=f"node {machine.address}", context=self.os_process.context
         )
@@ -92,22 +92,17 @@ class SimulatedProcess:
         at = Listener("PLAINTEXT", "127.0.0.1", port_of(node_id))
         over_tls = Listener("TLS", "127.0.0.1", tls_port_of(node_id))
         tls: Any = PlainTls()
-        await node.start_quorum()
-        self._listeners = [
-            KafkaListener(context, at, is_replication=True),
-            KafkaListener(context, over_tls, is_replication=False, tls=tls),
-        ]
-        for listener in self._listeners:
-            await listener.start()
-        endpoint = Endpoint("127.0.0.1", port_of(node_id))
-        await node.start(http=Endpoint("127.0.0.1", 1), listeners={"PLAINTEXT": endpoint})
-        node.listeners_open = self._is_started = True
-        while not node.can_answer_clients and node.failure is None:  # noqa: ASYNC110 - as the server does
-            await asyncio.sleep(READY_POLL_S)  # sleeps: nothing announces it
-        context.serve()
+        self._served = ServedNode(context)
+        listeners = {
+            KafkaListener(context, at, is_replication=True): at,
+            KafkaListener(context, over_tls, is_replication=False, tls=tls): None,
+        }
+        await self._served.start(listeners, advertised_http=Listener("http", "127.0.0.1", 1))
+        self._is_started = True
         await node.failed.wait()
         if isinstance(node.failure, OtherHistoryError) and not self._is_terminated:
-            await self._close(node)
+            await self._served.drain(DRAIN_S)
+            await self._served.stop()
             self._cluster.start_again(node_id, gives_up_journal=node.failure.gives_up_journal)
 
     def terminate(self) -> None:
@@ -123,15 +118,9 @@ class SimulatedProcess:
             await asyncio.sleep(READY_POLL_S)  # sleeps: nothing announces it
         assert self.node is not None
         if self.node.failure is None:
-            await self.node.hand_over()
-            await self._close(self.node)
+            await self._served.leave(DRAIN_S)
+            await self._served.stop()
         self._cluster.loop.call_soon(self._cluster.kill, self.machine.address, context=Context())
-
-    async def _close(self, node: Node) -> None:
-        await asyncio.gather(*(listener.drain(DRAIN_S) for listener in self._listeners))
-        for listener in self._listeners:
-            await listener.stop()
-        await node.stop()
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Report a node that stopped by itself, which is a bug of the node or the simulator."""

@@ -76,7 +76,7 @@ class TransactionalIds:
         """A heap: the lowest numbers are used again, so that partitions remember few producers."""
         self._used_count = 0
         self._turns = asyncio.Semaphore(AT_ONCE)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = node.tasks.child()
         self._recovery = self._start(self._recover())
 
     def of_writer(self, writer: str, principal: str) -> TransactionalId:
@@ -109,11 +109,8 @@ class TransactionalIds:
     async def close(self) -> None:
         """Give aborts a moment; the timeouts of their transactions do the rest."""
         self._recovery.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks, timeout=CLOSE_WAIT_S)
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait(CLOSE_WAIT_S)
+        await self._tasks.close()
 
     async def _abort_in_time(self, writer: TransactionalId, producer: Producer) -> None:
         with suppress(TimeoutError, OutcomeUnknownError):
@@ -146,7 +143,4 @@ class TransactionalIds:
         return Retries(lambda: self._context.is_draining)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work, name="abort atomic batch")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        return self._tasks.start(work, "abort atomic batch")

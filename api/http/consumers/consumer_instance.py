@@ -138,8 +138,8 @@ class ConsumerInstance:
         if self._membership is None:
             node = self._context.node
             self._membership = Membership(
+                node,
                 node.groups,
-                lambda: node.image,
                 self._identity,
                 revoking=self._on_revoke,
                 changed=self._on_membership_change,

@@ -54,7 +54,7 @@ class Instances:
         made = ConsumerInstance(self._context, identity, instance_id, settings, loop.time(), owner=owner)
         self._by_name[group_id, instance_id] = made
         if self._sweeping is None:
-            self._sweeping = loop.create_task(self._sweep(), name="consumer instances")
+            self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
         return made
 
     def find(self, group_id: str, instance_id: str) -> ConsumerInstance | None:
@@ -86,10 +86,6 @@ class Instances:
 
     async def close(self) -> None:
         """End all instances without a commit."""
-        if self._sweeping is not None:
-            self._sweeping.cancel()
-            await asyncio.gather(self._sweeping, return_exceptions=True)
-            self._sweeping = None
         instances, self._by_name = list(self._by_name.values()), {}
         for instance in instances:
             await instance.abandon()
@@ -99,6 +95,8 @@ class Instances:
             await asyncio.sleep(SWEEP_S)
             now_s = asyncio.get_running_loop().time()
             for name, instance in list(self._by_name.items()):
+                if self._by_name.get(name) is not instance:
+                    continue  # its client has deleted or replaced it while an earlier instance left its group
                 idle_ms = 0.0 if instance in self._in_use else (now_s - instance.last_used_s) * 1000
                 if instance.is_lost or idle_ms > instance.settings.instance_timeout_ms:
                     del self._by_name[name]

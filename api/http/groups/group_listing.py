@@ -27,6 +27,7 @@ from api.http.routing.resources import Links, next_path
 from broker.groups.group import GroupState, GroupType
 from broker.groups.host import OFFSETS_TOPIC
 from broker.steps import collect, keep, sort
+from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.image import OPERATIONS_METADATA_VERSION, Broker
 from metadata.integers import MAX_INT32
@@ -105,15 +106,14 @@ def _state(text: str) -> str:
 async def _list_with_retries(context: Context, query: GroupQuery) -> list[GroupFacts]:
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
-    pause_s = WAIT_FIRST_S
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
     while True:
         try:
             return await _list_all(context, query)
         except StaleRouteError:
-            if context.is_draining or loop.time() + pause_s > give_up_s:
+            if context.is_draining or loop.time() + backoff.next_s > give_up_s:
                 raise
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, WAIT_MAX_S)
+        await backoff.pause()
 
 
 async def _list_all(context: Context, query: GroupQuery) -> list[GroupFacts]:

@@ -60,15 +60,7 @@ class LagHistory:
         """Times and lags in turn, the oldest first."""
         self.last_lags: Mapping[GroupTopic, int | None] = {}
         """Of the last round, also for lags without a history."""
-        self._sampling: asyncio.Task[None] | None = None
-
-    def start(self) -> None:
-        self._sampling = asyncio.get_running_loop().create_task(self._sample_regularly(), name="lag history")
-
-    async def close(self) -> None:
-        if self._sampling is not None:
-            self._sampling.cancel()
-            await asyncio.gather(self._sampling, return_exceptions=True)
+        self.sampling = context.tasks.start(self._sample_regularly(), "lag history")
 
     def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None]]:
         """Return the times and lags after `since_ms`, the oldest first."""

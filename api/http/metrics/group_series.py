@@ -67,7 +67,7 @@ class GroupSeries:
         self._scraped_s = loop.time()
         if self._gathering is None or self._gathering.done():
             # not in the name of the client that scrapes
-            self._gathering = loop.create_task(self._gather(), name="consumer lags", context=TaskContext())
+            self._gathering = self._context.tasks.start(self._gather(), "consumer lags", context=TaskContext())
         offsets = gauge("kafka_consumergroup_current_offset", "The group's committed offset.")
         lags = gauge("kafka_consumergroup_lag", "Committed records after the group's offset.")
         found, sums = self._found, dict[str, int]()
@@ -99,11 +99,6 @@ class GroupSeries:
         for (kind, state), count in sorted(states.items()):
             counts.add(count, labels_of(type=kind, state=state))
         return [counts, members]
-
-    async def close(self) -> None:
-        if self._gathering is not None:
-            self._gathering.cancel()
-            await asyncio.gather(self._gathering, return_exceptions=True)
 
     async def _gather(self) -> None:
         now_s = asyncio.get_running_loop().time

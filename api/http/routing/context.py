@@ -32,6 +32,8 @@ class Context:
     def __init__(self, node: Node, settings: HttpSettings) -> None:
         self.node = node
         self.settings = settings
+        self.tasks = node.tasks.child()
+        """The owner of the HTTP API's background tasks, which end with its last listener."""
         self.in_flight = InFlightBytes(settings.in_flight_bytes_max)
         self.partition_choice = PartitionChoice()
         self.node_signature = NodeSignature(node)

@@ -20,6 +20,7 @@ from api.http.protocol.replies import body_reply, no_content
 from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.paths import check_cluster, is_forwarded, path_text
+from kraft.background.backoff import Backoff
 from metadata.bounds import MAX_GROUP_ID_CHARACTERS
 from wire.errors import RefusedError
 
@@ -72,17 +73,16 @@ async def at_coordinator(
     received = GroupRequest(request, context, group_id, await read_body(request, context.settings))
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
-    pause_s = WAIT_FIRST_S
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
     while True:
         try:
             if makes_topic and not context.node.groups.has_topic:
                 await _make_topic(context)
             return await _try(received, work, is_repeatable=is_repeatable, wait_s=wait_s, not_found=not_found)
         except StaleRouteError:
-            if is_forwarded(request) or context.is_draining or loop.time() + pause_s > give_up_s:
+            if is_forwarded(request) or context.is_draining or loop.time() + backoff.next_s > give_up_s:
                 raise
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, WAIT_MAX_S)
+        await backoff.pause()
 
 
 def group_of(request: web.Request) -> str:

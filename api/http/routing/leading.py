@@ -27,6 +27,7 @@ from api.http.protocol.errors import (
 )
 from api.http.routing.paths import leader_headers
 from broker.errors import OutcomeUnknownError
+from kraft.background.backoff import pause_after_s
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ async def at_leader(
     """Call `locally` with this node's replica, or `remotely` with the leader; errors of a `write` have an outcome."""
     loop = asyncio.get_running_loop()
     start_s = loop.time()
-    pause = WAIT_FIRST_S
+    failures_count = 0  # no `Backoff`, since every write and read passes here and most need none
     in_doubt = False
     while True:
         last_leader = _current_leader(target, write)
@@ -85,10 +86,11 @@ async def at_leader(
             if in_doubt and error.outcome is not Outcome.WRITTEN:
                 error.outcome = Outcome.UNKNOWN
             may_retry = target.may_forward and (isinstance(error, StaleRouteError) or _is_repeatable(error, write))
-            if not may_retry or loop.time() + pause - start_s > _retry_limit_s(target, wait_s, write, last_leader):
+            pause_s = pause_after_s(failures_count, WAIT_FIRST_S, WAIT_MAX_S)
+            if not may_retry or loop.time() + pause_s - start_s > _retry_limit_s(target, wait_s, write, last_leader):
                 raise
-        await asyncio.sleep(pause)
-        pause = min(2 * pause, WAIT_MAX_S)
+        await asyncio.sleep(pause_s)
+        failures_count += 1
 
 
 def _is_repeatable(error: ApiError, write: WriteKind | None) -> bool:

@@ -24,6 +24,7 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import Verdict
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, SettleJobs, Settlement, Unsettled
 from broker.steps import Pace
+from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.group_configs import WAIT_MS_MAX
 from metadata.versions import check_groups
@@ -154,7 +155,8 @@ def _fail(failures: Failures, settlement: Settlement, span: tuple[int, int], fai
 
 async def _settle(context: Context, call: SettleJobs, failures: Failures) -> None:
     """Bring each verdict to its leader; for a while also to the next one."""
-    loop, node, left, pause_s = asyncio.get_running_loop(), context.node, call.settlements, WAIT_FIRST_S
+    loop, node, left = asyncio.get_running_loop(), context.node, call.settlements
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
     give_up_s = loop.time() + context.settings.leader_wait_s
     while left:
         image, by_leader = node.image, dict[int | None, list[Settlement]]()
@@ -164,7 +166,7 @@ async def _settle(context: Context, call: SettleJobs, failures: Failures) -> Non
             by_leader.setdefault(leader.broker_id if leader else None, []).append(one)
         calls = [_ask(context, at, SettleJobs(call.group_id, own, call.delay_ms)) for at, own in by_leader.items()]
         answers = [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
-        left, is_last = [], context.is_draining or loop.time() + pause_s > give_up_s
+        left, is_last = [], context.is_draining or loop.time() + backoff.next_s > give_up_s
         for own, unsettled in zip(by_leader.values(), answers, strict=True):
             for index, first, end, code, message in unsettled:
                 if code in _FINAL or is_last:
@@ -172,8 +174,7 @@ async def _settle(context: Context, call: SettleJobs, failures: Failures) -> Non
                 else:
                     left.append(own[index])
         if left:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, WAIT_MAX_S)
+            await backoff.pause()
 
 
 async def _ask(context: Context, broker_id: int | None, call: SettleJobs) -> list[Unsettled]:

@@ -31,6 +31,7 @@ from api.http.shares.enlistment import enlist
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, AcquiredJobs, AcquireJobs, AwaitJobs, GiveBackJobs
+from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.group_configs import TIME_MS_MIN, WAIT_MS_MAX
 from metadata.versions import check_groups
@@ -128,7 +129,7 @@ class _Acquisition:
 
     async def run(self) -> None:
         """Acquire, or wait until the timeout; raises ApiError if no leader has answered by then."""
-        pause_s, must_enlist = WAIT_FIRST_S, not self._node.groups.has_topic
+        backoff, must_enlist = Backoff(WAIT_FIRST_S, WAIT_MAX_S), not self._node.groups.has_topic
         while True:
             names = dict.fromkeys(self._wanted.topics)
             self.topics = [await topic_by_name_soon(self._context, name) for name in names]
@@ -143,10 +144,9 @@ class _Acquisition:
             if failure is None and (self._context.is_draining or self._loop.time() >= self._deadline_s):
                 return
             if failure is not None:
-                if self._context.is_draining or self._loop.time() + pause_s > self._give_up_s:
+                if self._context.is_draining or self._loop.time() + backoff.next_s > self._give_up_s:
                     raise ApiError(503, RETRIABLE, failure.message)
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, WAIT_MAX_S)
+                await backoff.pause()
 
     async def _enlist(self) -> Failure | None:
         """Returns the failure, if a repetition may help."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.streams.tails import Tail
+from kraft.background.backoff import pause_after_s
 from metadata.integers import MAX_INT32
 
 if TYPE_CHECKING:
@@ -97,7 +98,7 @@ class StreamReader:
         if error.status in PASSING_STATUSES:
             self._unread.pop(at, None)
             failures = self._failures[at] = self._failures.get(at, 0) + 1
-            pause_s = min(RETRY_FIRST_S * 2 ** min(failures, 10), RETRY_MAX_S)
+            pause_s = pause_after_s(failures, RETRY_FIRST_S, RETRY_MAX_S)
             self._retries[at] = asyncio.get_running_loop().call_later(pause_s, self._on_change, at)
             return Gap(at, None, error) if failures == FAILURES_SHOWN else None
         offset = self.offsets[at]

@@ -72,7 +72,7 @@ class Tails:
         wait = self._waits.get(tail)
         if wait is None:
             wait = self._waits[tail] = _Wait()
-            wait.task = asyncio.ensure_future(self._wait(topic, tail, wait))
+            wait.task = self._context.tasks.start(self._wait(topic, tail, wait), "wait of streams")
         wait.watchers.append(on_change)
 
     def unwatch(self, tail: Tail, on_change: Callable[[], None]) -> None:
@@ -88,12 +88,6 @@ class Tails:
     def recent(self, tail: Tail) -> Batches | None:
         """Return what a wait has found there a moment ago."""
         return self._recent.get(tail)
-
-    async def close(self) -> None:
-        tasks = [wait.task for wait in self._waits.values() if wait.task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _wait(self, topic: Topic, tail: Tail, wait: _Wait) -> None:
         # The node asks for all its streams, and checks the rights of each.

@@ -76,7 +76,7 @@ class JoinedWrites:
         self._has_new_write = False
         self._unkeyed: dict[str, int] = {}
         """By topic: the partition where writes without keys wait."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = context.node.tasks.child()
 
     def unkeyed_partition(self, topic: Topic, options: ProduceOptions, size_bytes: int) -> int:
         """Return the partition for records without keys, which the caller appends at once.
@@ -133,13 +133,11 @@ class JoinedWrites:
         loop = asyncio.get_running_loop()
         quiet_turns = 0 if self._has_new_write else quiet_turns + 1
         self._has_new_write = False
-        if self._tasks and quiet_turns < QUIET_TURNS and turns < TURNS_MAX:
+        if self._tasks.count and quiet_turns < QUIET_TURNS and turns < TURNS_MAX:
             loop.call_soon(self._on_turn, turns + 1, quiet_turns)
             return
         for joined in self._waiting:
-            task = loop.create_task(self._write(joined), context=joined.first_request)
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._tasks.start(self._write(joined), "joined write", context=joined.first_request)
         self._waiting.clear()
         self._open.clear()
         self._unkeyed.clear()
@@ -183,9 +181,7 @@ class JoinedWrites:
 
     async def close(self) -> None:
         self._waiting.clear()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
 
 
 JOINED_WRITES: Final = web.AppKey("joined writes", JoinedWrites)

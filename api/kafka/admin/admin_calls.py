@@ -1,6 +1,6 @@
 """Send the admin requests of Kafka clients to the controller, with a deadline; the admin APIs share this.
 
-Any node accepts them and forwards them (`KafkaNode.admin`). The deadline is the client's `timeout_ms`, capped by the
+Any node accepts them and forwards them (`Node.admin`). The deadline is the client's `timeout_ms`, capped by the
 settings. Invariant (S15): REQUEST_TIMED_OUT means that nothing was changed or that the outcome is unknown, and the
 message says which.
 """

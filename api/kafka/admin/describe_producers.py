@@ -6,8 +6,9 @@ Every broker with a replica answers, for `kafka-transactions describe-producers 
 import asyncio
 from typing import Final
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller
 from api.kafka.leaders import code_by_name, topic_by_name
+from broker.node import Node
 from metadata.topic_names import check_name
 from wire.errors import RefusedError
 from wire.messages.describe_producers import (
@@ -29,7 +30,7 @@ def handle(
     return asyncio.ensure_future(_describe(caller.listener.context.node, request))
 
 
-async def _describe(node: KafkaNode, request: DescribeProducersRequest) -> DescribeProducersResponse:
+async def _describe(node: Node, request: DescribeProducersRequest) -> DescribeProducersResponse:
     topics = []
     for topic in request.topics:
         partitions = []
@@ -40,7 +41,7 @@ async def _describe(node: KafkaNode, request: DescribeProducersRequest) -> Descr
     return DescribeProducersResponse(topics=topics)
 
 
-def _partition(node: KafkaNode, name: str, partition: int) -> DescribeProducersPartitionResult:
+def _partition(node: Node, name: str, partition: int) -> DescribeProducersPartitionResult:
     try:
         check_name(name)
         replica = node.replica(topic_by_name(node.image, name).topic_id, partition)

@@ -9,11 +9,12 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller
 from api.kafka.leaders import reachable_leader
 from api.kafka.lists.list_rule import Handler, ListRule
 from api.kafka.metadata import reachable_brokers
 from api.kafka.rights.operations import ALL_TOPIC_OPERATIONS
+from broker.node import Node
 from broker.now_or_later import result_of
 from broker.steps import sort
 from metadata.image import Endpoint, Image, Topic
@@ -66,7 +67,7 @@ class OnePage(ListRule):
 
 class _Page:
     def __init__(
-        self, node: KafkaNode, image: Image, reachable: dict[int, Endpoint], request: DescribeTopicPartitionsRequest
+        self, node: Node, image: Image, reachable: dict[int, Endpoint], request: DescribeTopicPartitionsRequest
     ) -> None:
         self.topics: list[DescribeTopicPartitionsResponseTopic] = []
         self.next_cursor: Cursor | None = None

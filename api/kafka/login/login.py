@@ -7,7 +7,7 @@ may log in on every listener. Invariant: a failed login changes nothing about an
 import asyncio
 from typing import Final
 
-from api.kafka.context import KafkaNode, ListenerContext
+from api.kafka.context import ListenerContext
 from api.kafka.login.node_exchange import NodeExchange
 from api.kafka.login.oauthbearer import OAuthBearerExchange
 from api.kafka.login.plain import PlainExchange
@@ -18,6 +18,7 @@ from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity
 from broker.access.listener_security import SaslMechanism
 from broker.access.node_login import NODE_MECHANISM
 from broker.access.principal_mapping import UnmappedCertificateError
+from broker.node import Node
 from metadata.access.credentials import ScramMechanism
 from wire.connection import DecodeError
 from wire.errors import ErrorCode
@@ -67,7 +68,7 @@ class Login:
         )
 
     @property
-    def _node(self) -> KafkaNode:
+    def _node(self) -> Node:
         return self._listener.context.node
 
     # -- the exchange ---------------------------------------------------------------------------------------------

@@ -70,7 +70,7 @@ class LoginConnection(asyncio.Protocol):
             transport.abort()
             return
         self._is_counted = True
-        self._work = asyncio.get_running_loop().create_task(self._log_in(), name="login")
+        self._work = context.node.tasks.start(self._log_in(), "login")
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's
         self._stop_counting()

@@ -1,13 +1,13 @@
 """The login of another broker of the cluster (`broker/access/node_login.py`)."""
 
-from api.kafka.context import KafkaNode
 from api.kafka.login.proof import LoginError, Proof
 from broker.access.identity import node_principal
 from broker.access.node_login import leader_proof, node_that_answered
+from broker.node import Node
 
 
 class NodeExchange:
-    def __init__(self, node: KafkaNode) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._challenge: bytes | None = None
 

@@ -3,9 +3,9 @@
 import asyncio
 from typing import Final
 
-from api.kafka.context import KafkaNode
 from api.kafka.login.proof import FAILED, CheckedCredential, LoginError, Proof
 from broker.access.identity import user_principal
+from broker.node import Node
 from wire.errors import RefusedError
 
 RETRY_S: Final = 0.05
@@ -13,7 +13,7 @@ RETRY_S: Final = 0.05
 
 
 class PlainExchange:
-    def __init__(self, node: KafkaNode, address: str) -> None:
+    def __init__(self, node: Node, address: str) -> None:
         self._node = node
         self._address = address
 

@@ -1,14 +1,14 @@
 """SCRAM-SHA-256 and SCRAM-SHA-512: the password never travels, and the node proves that it knows the user."""
 
-from api.kafka.context import KafkaNode
 from api.kafka.login.proof import CheckedCredential, LoginError, Proof
 from broker.access.identity import user_principal
+from broker.node import Node
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.access.scram import ScramError, ScramServer
 
 
 class ScramExchange:
-    def __init__(self, node: KafkaNode, mechanism: ScramMechanism) -> None:
+    def __init__(self, node: Node, mechanism: ScramMechanism) -> None:
         self._node = node
         self._mechanism = mechanism
         self._user = ""

@@ -6,9 +6,10 @@
 import asyncio
 from typing import Final
 
-from api.kafka.context import Caller, KafkaNode, is_librdkafka
+from api.kafka.context import Caller, is_librdkafka
 from api.kafka.transactions.client_checks import check_usable, known_code
 from broker.groups.host import OFFSETS_TOPIC
+from broker.node import Node
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
@@ -39,7 +40,7 @@ async def _add(caller: Caller, version: int, request: AddOffsetsToTxnRequest) ->
     return AddOffsetsToTxnResponse()
 
 
-async def _offsets_partition(node: KafkaNode, group_id: str) -> TransactionPartition:
+async def _offsets_partition(node: Node, group_id: str) -> TransactionPartition:
     if not node.groups.has_topic:
         await node.groups.make_topic()
     partition = node.groups.partition_of(group_id)

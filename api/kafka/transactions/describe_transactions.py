@@ -1,6 +1,7 @@
 """DescribeTransactions 0: the state, producer and partitions of transactional ids that this broker coordinates."""
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller
+from broker.node import Node
 from metadata.versions import check_transactions
 from wire.errors import RefusedError
 from wire.messages.describe_transactions import (
@@ -18,7 +19,7 @@ def handle(caller: Caller, _: RequestHeader, request: DescribeTransactionsReques
     return DescribeTransactionsResponse(transaction_states=[_describe(node, name) for name in names])
 
 
-def _describe(node: KafkaNode, transactional_id: str) -> DescribedTransaction:
+def _describe(node: Node, transactional_id: str) -> DescribedTransaction:
     try:
         check_transactions(node.image)
         transaction = node.transactions.describe(transactional_id)

@@ -7,8 +7,9 @@ is COORDINATOR_LOAD_IN_PROGRESS while a partition is being loaded, since an inco
 import asyncio
 from typing import Final
 
-from api.kafka.context import Caller, KafkaContext, KafkaNode
+from api.kafka.context import Caller, KafkaContext
 from api.kafka.patterns import matching_names
+from broker.node import Node
 from broker.steps import collect, keep
 from broker.transactions.transaction import State, Transaction
 from wire.errors import ErrorCode, RefusedError
@@ -40,7 +41,7 @@ async def _list(context: KafkaContext, request: ListTransactionsRequest) -> List
     return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
 
 
-async def _select(node: KafkaNode, request: ListTransactionsRequest) -> list[ListedTransaction]:
+async def _select(node: Node, request: ListTransactionsRequest) -> list[ListedTransaction]:
     """As in Kafka, an id without a transaction passes every duration."""
     states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
     now_ms = node.machine.clock.wall_ms()

@@ -7,11 +7,12 @@ sends this for a hanging transaction; coordinators use `broker.transactions.call
 import asyncio
 from typing import Final
 
-from api.kafka.context import Caller, KafkaNode
+from api.kafka.context import Caller
 from api.kafka.leaders import code_by_name
 from api.kafka.transactions.client_checks import partition_error
 from broker.access.audit import REQUESTER
 from broker.access.changes import LISTED_MAX, log_change
+from broker.node import Node
 from broker.steps import Pace
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.host import RETRIABLE
@@ -49,7 +50,7 @@ async def _answer(caller: Caller, request: WriteTxnMarkersRequest) -> WriteTxnMa
     return WriteTxnMarkersResponse([WritableTxnMarkerResult(*one) for one in by_producer.items()])
 
 
-async def _results(node: KafkaNode, marker: WritableTxnMarker) -> list[WritableTxnMarkerTopicResult]:
+async def _results(node: Node, marker: WritableTxnMarker) -> list[WritableTxnMarkerTopicResult]:
     image = node.image
     codes = {
         (topic.name, index): partition_error(image, topic.name, index)
@@ -69,7 +70,7 @@ async def _results(node: KafkaNode, marker: WritableTxnMarker) -> list[WritableT
     ]
 
 
-async def _write(node: KafkaNode, asked: WritableTxnMarker, partitions: tuple[MarkedPartition, ...]) -> list[ErrorCode]:
+async def _write(node: Node, asked: WritableTxnMarker, partitions: tuple[MarkedPartition, ...]) -> list[ErrorCode]:
     if asked.producer_id < 0 or asked.producer_epoch < 0:
         return [ErrorCode.INVALID_REQUEST] * len(partitions)
     marker = Marker(asked.producer_id, asked.producer_epoch, asked.transaction_result, asked.coordinator_epoch)

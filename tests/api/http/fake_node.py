@@ -252,6 +252,7 @@ class FakeNode:
         self.replication_tls = None
         self.tasks = Tasks(self.fail)
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
+        self.groups = SimpleNamespace(groups=self._no_coordinator)
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
         self.schemas = SchemaClient(registry.answer, self.tasks)
@@ -271,6 +272,9 @@ class FakeNode:
     @property
     def image(self) -> Image:
         return self.cluster.image
+
+    async def _no_coordinator(self, _is_wanted) -> None:
+        raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "fake nodes coordinate no groups")
 
     async def _link(self, _broker_id: int) -> asyncio.Transport:
         raise ConnectionRefusedError("fake nodes forward over HTTP, as those of earlier releases do")

@@ -11,6 +11,7 @@ import pytest
 from broker.access import passwords
 from broker.access.token_settings import TokenSettings
 from broker.access.tokens import Tokens
+from kraft.background.tasks import Tasks, raise_bug
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterAclsRequest, AlterUserRequest, SetMetadataVersionRequest
@@ -42,6 +43,7 @@ def tokens(closed):
     settings = TokenSettings(keys_url="https://idp/keys", audiences=("kafka",), clock_skew_s=0)
     made = Tokens(
         settings,
+        Tasks(raise_bug),
         clock=Clock(),
         metadata_version=lambda: 4,
         threads=lambda count, _: ThreadPoolExecutor(count),

@@ -17,6 +17,7 @@ from structlog.testing import capture_logs
 from broker.access.token_keys import KEY_SET_BYTES_MAX, parse_key_set, read_key_set
 from broker.access.token_settings import TokenSettings
 from broker.access.tokens import TokenError, Tokens, UndecidedTokenError
+from kraft.background.tasks import Tasks, raise_bug
 from tests.broker.access.token_issuer import CLAIMS, NOW_S, RSA, Clock, Issuer, key_set, signed
 from tests.waiting import until
 
@@ -44,7 +45,11 @@ async def make_tokens(clock, issuer):
     def make(version=4, **settings):
         settings = TokenSettings(keys_url="https://idp/keys", **{"audiences": ("x", "kafka")} | settings)
         threads = lambda count, _: ThreadPoolExecutor(count)  # noqa: E731 - an argument
-        made.append(Tokens(settings, clock=clock, threads=threads, metadata_version=lambda: version, read=issuer))
+        made.append(
+            Tokens(
+                settings, Tasks(raise_bug), clock=clock, threads=threads, metadata_version=lambda: version, read=issuer
+            )
+        )
         return made[-1]
 
     yield make
