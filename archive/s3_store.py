@@ -1,144 +1,221 @@
 """A store in a bucket of S3, or of a server that speaks its protocol, through the library obstore (the extra `s3`).
 
-Without keys the library would ask the cloud's metadata address, so that needs `credentials=instance` in the URL. The
-library's messages quote the server, which may repeat a key: only the cause is taken from them.
+Requests are repeated here and not by the library, which gives up on several answers that S3 asks its clients to
+repeat. Whatever the library raises, also a panic, becomes a StoreError (R4).
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import re
+import random
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from archive.store import MissingFileError, StoreError, cut_file, missing_file
-from archive.store_url import KEY_VARIABLES, S3Url, checked_endpoint
+from archive.s3_failures import S3RequestError, is_panic
+from archive.s3_settings import CHECKSUM, choose_settings, hide_unused_variables
+from archive.store import DeniedError, MissingFileError, StoreError, cut_file, missing_file
+from archive.upload_watch import UploadWatch
+from kraft.background.backoff import Backoff
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 
+    from archive.store import Patience
+    from archive.store_url import S3Url
     from wire.record_batch import Buffer
 
-_KEYS: Final = {
-    "access_key_id": "AWS_ACCESS_KEY_ID",
-    "secret_access_key": "AWS_SECRET_ACCESS_KEY",
-    "session_token": "AWS_SESSION_TOKEN",
-}
-_RETRIES: Final = 3
-_WRONG_KEYS: Final = frozenset({"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"})
-_CAUSE_CHARACTERS_MAX: Final = 200
-_CAUSES: Final = (
-    (r"status code: (\d{3}[\w ]*)", r"the server answers \1"),
-    (r"redirect without LOCATION", "the bucket is in another region: name that in the URL, as ?region=NAME"),
-    (r"TimedOut|kind: Timeout", "the server does not answer in time"),
-    (r"InvalidCertificate\(\s*(\w+)", r"its certificate is not trusted (\1); SSL_CERT_FILE names a private authority"),
-    (r"InvalidMessage\(", "the server does not speak HTTPS: correct the endpoint"),
-    (r"ETag Header missing", "the server does not answer as S3 does: correct the endpoint"),
-    (r'(?s).*(?:message|error): "([^"\n]+)"', r"the server cannot be reached (\1)"),
-)
-"""What the library's report has if the server has sent no error code, and what that means."""
+T = TypeVar("T")
+STALL_S: Final = 30.0
+UNREACHABLE_S: Final = 0.5
+"""For how long a server is tried that has never answered: its address is probably wrong."""
+PAUSE_FIRST_S: Final = 0.1
+PAUSE_MAX_S: Final = 10.0
+REPORTED_AFTER_S: Final = 2.0
+_NO_LIMIT: Final = timedelta(days=1)  # the library's limit for a whole request can't be switched off
 
 
 class S3Store:
-    def __init__(self, url: S3Url, environment: Mapping[str, str]) -> None:
-        """Raises StoreError if the library or the keys are missing."""
-        self._url = url
-        keys = {name: value.strip() for name, variable in _KEYS.items() if (value := environment.get(variable))}
-        self._secrets = tuple(keys.values())
-        if not (keys.get("access_key_id") and keys.get("secret_access_key")) and not url.uses_instance_credentials:
-            raise StoreError(
-                f"there are no keys for {url}: set {KEY_VARIABLES}, "
-                "or add credentials=instance to the URL to use the role of this machine"
-            )
-        if not all(secret.isascii() and secret.isprintable() for secret in self._secrets):
-            raise StoreError(f"a key for {url} has a character that no key has: check {KEY_VARIABLES}")
+    def __init__(self, url: S3Url, environment: Mapping[str, str], patience: Patience) -> None:
+        """Raises StoreError if the library or the keys are missing, or if a variable has a wrong value."""
+        self._settings = choose_settings(url, environment)
+        self._patience = patience
+        self._has_answered = False
+        self._has_given_up = False
+        """Until a request succeeds again, no other request waits for minutes: a command that has failed must end."""
+        self._reported_s: float | None = None
+        self._uploads = UploadWatch(STALL_S)
+        # The library's `read_timeout` ends a download that stalls. But it also runs while a request is being sent, so
+        # it would end a slow upload. Uploads therefore have their own client, and `UploadWatch` has their limit.
+        self._reader = self._connect(self._settings.options, read_timeout=timedelta(seconds=STALL_S))
+        self._writer: Any = None
+        self._plain_writer: Any = None
+        """Sends no checksums."""
+
+    def _connect(self, options: Mapping[str, str], **limits: timedelta) -> Any:
         try:
-            from obstore import exceptions, store  # noqa: PLC0415 - optional, and 9 MB
+            from obstore import store  # noqa: PLC0415 - optional, and 9 MB
         except ImportError:
             raise StoreError("S3 needs the library obstore: pip install obstore, or Kraft's extra s3") from None
-        self._errors = exceptions
-        config: Any = keys | ({"region": url.region} if url.region else {})
-        with self._failures("open", "the bucket"):
-            if endpoint := url.endpoint or environment.get("AWS_ENDPOINT_URL"):
-                config["endpoint"] = checked_endpoint(endpoint)
-            self._bucket = store.S3Store(
-                url.bucket,
-                prefix=url.prefix or None,
-                config=config,
-                client_options={
-                    "allow_http": config.get("endpoint", "").startswith("http://"),
-                    "connect_timeout": timedelta(seconds=5),
-                    "timeout": timedelta(seconds=60),
-                },
-                retry_config={"max_retries": _RETRIES, "retry_timeout": timedelta(seconds=20)},
-            )
+        url = self._settings.url
+        config: Any = dict(options)
+        client_options: Any = {
+            "allow_http": (url.endpoint or "").startswith("http://"),
+            "connect_timeout": timedelta(seconds=5),
+            "timeout": _NO_LIMIT,
+            **limits,
+        }
+        hide_unused_variables(options)
+        try:
+            with self._library_failures():
+                return store.S3Store(
+                    url.bucket,
+                    prefix=url.prefix or None,
+                    config=config,
+                    client_options=client_options,
+                    retry_config={"max_retries": 0},
+                )
+        except S3RequestError as failure:
+            raise StoreError(f"cannot open {url}: {failure}; check the variables that begin with AWS_") from None
 
     @property
     def url(self) -> str:
-        return str(self._url)
+        return str(self._settings.url)
 
     async def put(self, key: str, data: Buffer) -> None:
-        with self._failures("write", key):
-            await self._bucket.put_async(key, data, use_multipart=False)
+        await self._request("write", key, lambda: self._write(key, data, "overwrite"))
 
     async def create(self, key: str, data: Buffer) -> bool:
-        with self._failures("write", key), contextlib.suppress(self._errors.AlreadyExistsError):
-            await self._bucket.put_async(key, data, mode="create", use_multipart=False)
-            return True
-        return await self.read(key) == data  # the library's retry finds what its first attempt has stored
+        is_created = await self._request("write", key, lambda: self._write(key, data, "create"))
+        return is_created or await self.read(key) == data  # a repetition finds what its first attempt has stored
+
+    async def _write(self, key: str, data: Buffer, mode: str) -> bool:
+        """One attempt; False if `mode` is "create" and the key is taken.
+
+        A bucket with Object Lock takes no file without a checksum, and some servers take none with it. So a write that
+        may have been refused for its checksum is sent once more without. If that helps, no more checksums are sent.
+        """
+        options = self._settings.options
+        self._writer = self._writer or self._connect(options)
+        writer = self._writer
+        try:
+            return await self._upload(writer, key, data, mode)
+        except S3RequestError as failure:
+            if writer is self._plain_writer or not failure.may_refuse_checksum:
+                raise
+            refusal = failure
+        plain_options = {option: value for option, value in options.items() if option != CHECKSUM}
+        self._plain_writer = self._plain_writer or self._connect(plain_options)
+        try:
+            is_written = await self._upload(self._plain_writer, key, data, mode)
+        except S3RequestError as failure:
+            # If the bucket misses the checksum now, the first answer has the real cause.
+            raise refusal if failure.code == "InvalidRequest" else failure from None
+        self._writer = self._plain_writer
+        return is_written
+
+    async def _upload(self, writer: Any, key: str, data: Buffer, mode: str) -> bool:
+        try:
+            with self._library_failures():
+                async with self._uploads.limit(len(data)):
+                    await writer.put_async(key, data, mode=mode, use_multipart=False)
+        except S3RequestError as failure:
+            if mode == "create" and failure.is_taken:
+                return False
+            raise
+        return True
 
     async def read(self, key: str, start: int = 0, end: int | None = None) -> bytes:
-        with self._failures("read", key, end):
-            if end is None:
-                answer = await self._bucket.get_async(key, options={"range": {"offset": start}} if start else None)
-                return bytes(await answer.bytes_async())
-            data = bytes(await self._bucket.get_range_async(key, start=start, end=end))
-        if len(data) < end - start:
+        async def download() -> bytes:
+            if end is not None:
+                return bytes(await self._reader.get_range_async(key, start=start, end=end))
+            answer = await self._reader.get_async(key, options={"range": {"offset": start}} if start else None)
+            return bytes(await answer.bytes_async())
+
+        data = await self._request("read", key, download, end=end)
+        if end is not None and len(data) < end - start:
             raise cut_file(self, key, end)
         return data
 
     async def list(self, prefix: str) -> AsyncIterator[str]:
-        with self._failures("list", prefix or "the files"):
-            async for files in self._bucket.list(prefix or None, chunk_size=1000):
-                for file in files:
-                    yield file["path"]
+        async for files in self._listing(prefix):
+            for file in files:
+                yield file["path"]
 
     async def sizes(self, prefix: str) -> dict[str, int]:
-        with self._failures("list", prefix or "the files"):
-            listing = self._bucket.list(prefix or None, chunk_size=1000)
-            return {file["path"]: file["size"] async for files in listing for file in files}
+        return {file["path"]: file["size"] async for files in self._listing(prefix) for file in files}
+
+    async def _listing(self, prefix: str) -> AsyncIterator[Sequence[Any]]:
+        stream = last_key = None
+
+        async def next_files() -> Sequence[Any]:
+            nonlocal stream
+            # A stream that has failed would end as if it were complete. So the next attempt begins another one.
+            current, stream = stream or self._reader.list(prefix or None, offset=last_key, chunk_size=1000), None
+            async for files in current:
+                stream = current
+                return tuple(files)
+            return ()
+
+        while files := await self._request("list", prefix or "the files", next_files):
+            last_key = files[-1]["path"]
+            yield files
 
     async def delete(self, keys: Sequence[str]) -> None:
         if keys:
-            with contextlib.suppress(MissingFileError), self._failures("delete", "files"):
-                await self._bucket.delete_async(tuple(keys))
+            with contextlib.suppress(MissingFileError):
+                await self._request("delete", "files", lambda: self._reader.delete_async(tuple(keys)))
+
+    async def _request(self, verb: str, key: str, attempt: Callable[[], Awaitable[T]], *, end: int | None = None) -> T:
+        """Repeat an attempt while the server is busy or can't be reached, for as long as the store's patience lasts."""
+        loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
+        first_failure_s = None
+        while True:
+            try:
+                with self._library_failures():
+                    result = await attempt()
+            except S3RequestError as failure:
+                self._has_answered |= not failure.is_unanswered
+                error = self._error(verb, key, failure, end)
+                if not (failure.is_busy or failure.is_unanswered):
+                    raise error from None
+            else:
+                self._has_answered, self._has_given_up = True, False
+                return result
+            now_s = loop.time()
+            first_failure_s = now_s if first_failure_s is None else first_failure_s
+            is_patient = self._has_answered and not self._has_given_up
+            left_s = first_failure_s + (self._patience.limit_s if is_patient else UNREACHABLE_S) - now_s
+            if left_s <= 0:
+                self._has_given_up = is_patient or self._has_given_up
+                raise error
+            if now_s - first_failure_s >= REPORTED_AFTER_S:
+                self._report_delay(error, now_s)
+            # Requests that were refused together must not return together.
+            await asyncio.sleep(min(backoff.take_s() * random.uniform(0.5, 1), left_s))  # noqa: S311 - no secret
+
+    def _report_delay(self, error: StoreError, now_s: float) -> None:
+        """Many requests wait at the same time, so the user is told only once within the patience."""
+        if self._reported_s is None or now_s - self._reported_s > self._patience.limit_s:
+            self._reported_s = now_s
+            self._patience.on_delay(error)
 
     @contextlib.contextmanager
-    def _failures(self, verb: str, key: str, end: int | None = None) -> Iterator[None]:
+    def _library_failures(self) -> Iterator[None]:
+        """Raise S3RequestError in place of whatever the library raises."""
         try:
             yield
-        except (self._errors.BaseError, OSError, ValueError) as error:
-            text = str(error)
-            for secret in self._secrets:
-                text = text.replace(secret, "[hidden]") if len(secret) > 3 else text
-            code = found[1] if (found := re.search(r"<Code>(\w+)</Code>", text)) else ""
-            if isinstance(error, FileNotFoundError) and verb in {"read", "delete"} and code in {"", "NoSuchKey"}:
-                raise missing_file(self, key) from None
-            if code == "InvalidRange" and end is not None:
-                raise cut_file(self, key, end) from None
-            raise StoreError(f"cannot {verb} {key} in {self.url}: {_cause(code, text)}") from None
+        except (S3RequestError, StoreError):
+            raise
+        except BaseException as error:
+            if not (isinstance(error, Exception) or is_panic(error)):
+                raise
+            raise S3RequestError(error, self._settings.secrets) from None
 
-
-def _cause(code: str, text: str) -> str:
-    """One line from the library's report of many."""
-    if code == "NoSuchBucket":
-        return "the bucket does not exist: create it, or correct the URL"
-    if code in _WRONG_KEYS:
-        return f"the server refuses the keys ({code}): check {KEY_VARIABLES}"
-    if code:
-        message = re.search(r"<Message>([^<]*)</Message>", text)
-        return f"the server answers {code}" + (f": {message[1][:_CAUSE_CHARACTERS_MAX]}" if message else "")
-    for pattern, cause in _CAUSES:
-        if found := re.search(pattern, text):
-            return found.expand(cause)[:_CAUSE_CHARACTERS_MAX]
-    return text.partition("\n")[0][:_CAUSE_CHARACTERS_MAX]
+    def _error(self, verb: str, key: str, failure: S3RequestError, end: int | None) -> StoreError:
+        if failure.is_missing and verb in {"read", "delete"}:
+            return missing_file(self, key)
+        if failure.code == "InvalidRange" and end is not None:
+            return cut_file(self, key, end)
+        kind = DeniedError if failure.code == "AccessDenied" else StoreError
+        return kind(f"cannot {verb} {key} in {self.url}: {failure}")

@@ -4,8 +4,8 @@ A key is a path with slashes, without a leading one. Every failure is a `StoreEr
 can't take a log directory offline (R4). No message contains a secret.
 """
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Protocol
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import NamedTuple, Protocol
 
 from wire.record_batch import Buffer
 
@@ -24,6 +24,18 @@ class DamagedFileError(StoreError):
 
 class NewerFormatError(StoreError):
     """A later version of Kraft wrote the file."""
+
+
+class DeniedError(StoreError):
+    """The store knows the keys, but they lack the right for what was asked."""
+
+
+class Patience(NamedTuple):
+    """For how long a store repeats a request while its server is busy or can't be reached."""
+
+    limit_s: float
+    on_delay: Callable[[StoreError], None] = lambda _: None
+    """Called with the latest failure when a request has been repeated for some seconds."""
 
 
 class Store(Protocol):

@@ -26,7 +26,7 @@ class S3Url(NamedTuple):
     endpoint: str | None
     region: str | None
     uses_instance_credentials: bool
-    """`credentials=instance`: without keys in the environment, ask the cloud for those of this machine or pod."""
+    """`credentials=instance`: ask the cloud for the keys of this machine or pod, and use none of the environment."""
 
     def __str__(self) -> str:
         """The whole URL, which `parse_store_url` reads back, so that a message can advise a command with it."""
@@ -73,11 +73,18 @@ def _parse_s3(rest: str) -> S3Url:
     if options.get("credentials", "instance") != "instance":
         raise ValueError(f"the only value of credentials is instance; keys belong in {KEY_VARIABLES}")
     region, endpoint = options.get("region"), options.get("endpoint")
-    if region is not None and not _REGION.fullmatch(region):
-        raise ValueError("the region must be a name such as eu-central-1")
+    if region is not None:
+        region = checked_region(region)
     if endpoint is not None:
         endpoint = checked_endpoint(endpoint)
     return S3Url(bucket, prefix, endpoint, region, "credentials" in options)
+
+
+def checked_region(text: str) -> str:
+    """Raises ValueError."""
+    if not _REGION.fullmatch(text):
+        raise ValueError("the region must be a name such as eu-central-1")
+    return text
 
 
 def checked_endpoint(text: str) -> str:

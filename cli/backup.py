@@ -4,10 +4,9 @@ import re
 
 import click
 
-from archive.opening import open_store
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
-from cli.copying.arguments import run_with_store, store_url, topic_pattern
+from cli.copying.arguments import open_store, run_with_store, store_url, topic_pattern
 from cli.copying.backup_run import back_up
 from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, size_of
 from cli.copying.store_checkpoint import back_up_to_store

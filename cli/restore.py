@@ -7,12 +7,11 @@ import click
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint
-from archive.opening import open_store
 from archive.store import Store, StoreError
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
 from cli.copying import state_restore
-from cli.copying.arguments import run_with_store, store_url, topic_pattern
+from cli.copying.arguments import open_store, run_with_store, store_url, topic_pattern
 from cli.copying.checkpoint_choice import COLUMNS, check_files, choose_checkpoint, list_checkpoints
 from cli.copying.checkpoint_texts import (
     checkpoint_facts,

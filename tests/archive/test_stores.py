@@ -8,10 +8,9 @@ import sys
 
 import pytest
 
-from archive import s3_store
 from archive.folder_store import FolderStore
 from archive.opening import open_store
-from archive.store import DamagedFileError, MissingFileError, StoreError
+from archive.store import DamagedFileError, MissingFileError, Patience, StoreError
 from archive.store_url import FolderUrl, S3Url, parse_store_url
 from tests.archive.stores import KEYS
 
@@ -122,17 +121,16 @@ async def test_a_server_that_is_down_is_named():
         ("https", 200, "", "does not speak HTTPS"),
     ],
 )
-async def test_a_refusal_is_one_line_with_its_cause_and_without_a_key(monkeypatch, scheme, status, body, cause):
+async def test_a_refusal_is_one_line_with_its_cause_and_without_a_key(scheme, status, body, cause):
     async def answer(reader, writer):
         await (reader.readuntil(b"the file") if scheme == "http" else reader.read(5000))
         writer.write(f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}".encode())
         writer.close()
 
-    monkeypatch.setattr(s3_store, "_RETRIES", 0)
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         url = f"s3://bucket?endpoint={scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         with pytest.raises(StoreError, match=cause):
-            await open_store(parse_store_url(url), KEYS).put("a", b"the file")
+            await open_store(parse_store_url(url), KEYS, patience=Patience(0)).put("a", b"the file")
 
 
 @pytest.mark.parametrize("environment", [{}, {"AWS_ACCESS_KEY_ID": "only"}, dict.fromkeys(KEYS, " ")])

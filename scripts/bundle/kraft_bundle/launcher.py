@@ -10,6 +10,8 @@ import sys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from cli.terminal.installation import ForkNode
 
 
@@ -34,7 +36,28 @@ def main() -> None:
     from cli.main import main as command_line  # noqa: PLC0415 - only importable once the path is set
     from cli.terminal.installation import Installation  # noqa: PLC0415 - as above
 
-    command_line(Installation(_compiled_state, _prepare_forks))
+    run_and_exit(lambda: command_line(Installation(_compiled_state, _prepare_forks)))
+
+
+def run_and_exit(program: "Callable[[], None]") -> None:
+    """Run a program that ends with `sys.exit`. If it has used S3, end the process without finalizing the interpreter.
+
+    The threads of the library obstore call into Python, also shortly after a request has ended or was cancelled, and
+    nothing can stop or join them. If one does so while the interpreter is being finalized, the process dies of SIGABRT.
+    """
+    try:
+        program()
+    except BaseException as ending:
+        if "obstore" not in sys.modules:
+            raise
+        code = ending.code if isinstance(ending, SystemExit) else None
+        if not isinstance(code, int):
+            sys.excepthook(type(ending), ending, ending.__traceback__)
+        try:
+            sys.stdout.flush()
+            sys.stderr.flush()
+        finally:
+            os._exit(code if isinstance(code, int) else 1)
 
 
 def _compiled_state() -> str:

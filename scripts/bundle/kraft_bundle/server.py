@@ -6,13 +6,14 @@ A node is a process of its own, so that it can be stopped and measured by its pi
 
 import sys
 
+from kraft_bundle.launcher import run_and_exit
 from kraft_bundle.node_imports import import_node, run_node
 
 
 def main() -> None:
     """Run `api.server.main(argv)` and exit with the code that it returns."""
     import_node()
-    sys.exit(run_node(sys.argv[1:]))
+    run_and_exit(lambda: sys.exit(run_node(sys.argv[1:])))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,102 @@
+"""What a failure of the library obstore means: whether a repetition may help, and its cause in one line.
+
+The library reports a failure as a text of many lines. That text quotes the server, which may repeat a key, so only the
+cause is taken from it.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from archive.store_url import KEY_VARIABLES
+
+_BUSY_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
+_BUSY_CODES: Final = frozenset(
+    {"SlowDown", "InternalError", "RequestTimeout", "ConditionalRequestConflict", "OperationAborted", "BadDigest"}
+)
+"""S3 asks for these requests again. They come with the statuses 400 and 409, or within a 200 for a deletion."""
+_WRONG_KEYS: Final = frozenset({"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"})
+_CAUSE_CHARACTERS_MAX: Final = 200
+_NO_ANSWER_IN_TIME: Final = "the server does not answer in time"
+_WRONG_SETTINGS: Final = (
+    (r"redirect without LOCATION", "the bucket is in another region: name that in the URL, as ?region=NAME"),
+    (r"InvalidCertificate\(\s*(\w+)", r"its certificate is not trusted (\1); SSL_CERT_FILE names a private authority"),
+    (r"InvalidMessage\(", "the server does not speak HTTPS: correct the endpoint"),
+    (r"ETag Header missing", "the server does not answer as S3 does: correct the endpoint"),
+)
+"""What the library's text has if no repetition can help, and what that means."""
+
+
+class S3RequestError(Exception):
+    """One attempt has failed. The message is the cause."""
+
+    def __init__(self, error: BaseException, secrets: Iterable[str]) -> None:
+        text = str(error)
+        for secret in secrets:
+            text = text.replace(secret, "[hidden]") if len(secret) > 3 else text
+        self.code = _search(r"<Code>(\w+)</Code>", text) or _search(r"\(code: (\w+)\)", text)
+        """S3's name of the error; empty if the server has sent none."""
+        self.status = int(_search(r"status code: (\d{3})", text) or 0)
+        """0 if the server has not answered with an error."""
+        self.is_unanswered = False
+        """The connection has failed or stalled, so the server may have done what was asked."""
+        if self.code or self.status:
+            cause = self._answer(text)
+        elif is_panic(error):
+            cause = f"the library obstore has failed ({text.splitlines()[0] if text else 'a panic'})"
+        elif wrong_setting := _wrong_setting(text):
+            cause = wrong_setting
+        elif isinstance(error, TimeoutError) or re.search(r"TimedOut|kind: Timeout", text):
+            cause, self.is_unanswered = _NO_ANSWER_IN_TIME, True
+        elif "HttpError" in text:
+            reason = _search(r'(?s).*(?:message|error): "([^"\n]+)"', text) or "the connection has ended"
+            cause, self.is_unanswered = f"the server cannot be reached ({reason})", True
+        else:
+            cause = text.partition("\n")[0] or type(error).__name__
+        super().__init__(cause[:_CAUSE_CHARACTERS_MAX])
+
+    def _answer(self, text: str) -> str:
+        if self.code == "NoSuchBucket":
+            return "the bucket does not exist: create it, or correct the URL"
+        if self.code in _WRONG_KEYS:
+            return f"the server refuses the keys ({self.code}): check {KEY_VARIABLES}"
+        if self.code == "AccessDenied":
+            return "the server denies it (AccessDenied): check the rights of the keys, and the bucket's policy"
+        if not self.code:
+            return "the server answers " + _search(r"status code: (\d{3}[\w ]*)", text)
+        message = _search(r"<Message>([^<]*)</Message>", text)
+        return f"the server answers {self.code}" + (f": {message}" if message else "")
+
+    @property
+    def is_busy(self) -> bool:
+        return self.status in _BUSY_STATUSES or self.code in _BUSY_CODES
+
+    @property
+    def is_missing(self) -> bool:
+        return self.code == "NoSuchKey" or (self.status == 404 and not self.code)
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether a conditional write has found a file. S3 says 412; other servers say 304 or 409."""
+        return self.status in {304, 409, 412} and not self.is_busy
+
+    @property
+    def may_refuse_checksum(self) -> bool:
+        """Servers that don't know the header of a checksum have no common code for that."""
+        return not self.is_busy and (self.status in {400, 501} or self.code == "SignatureDoesNotMatch")
+
+
+def is_panic(error: BaseException) -> bool:
+    """Whether the library's Rust code has panicked. Neither class can be imported, and the first is no Exception."""
+    return type(error).__name__ in {"PanicException", "RustPanic"}
+
+
+def _wrong_setting(text: str) -> str | None:
+    for pattern, cause in _WRONG_SETTINGS:
+        if match := re.search(pattern, text):
+            return match.expand(cause)
+    return None
+
+
+def _search(pattern: str, text: str) -> str:
+    return match[1] if (match := re.search(pattern, text)) else ""
