@@ -195,7 +195,7 @@ class S3Store:
             await asyncio.sleep(min(backoff.take_s() * random.uniform(0.5, 1), left_s))  # noqa: S311 - no secret
 
     def _report_delay(self, error: StoreError, now_s: float) -> None:
-        """Many requests wait at the same time, so the user is told only once within the patience."""
+        """Many requests wait at the same time, so `on_delay` is called only once within the patience."""
         if self._reported_s is None or now_s - self._reported_s > self._patience.limit_s:
             self._reported_s = now_s
             self._patience.on_delay(error)

@@ -1,6 +1,6 @@
 """How long an upload to S3 may take, so that a slow line is not mistaken for a server that hangs.
 
-The library does not tell how much of a file it has sent. It does set TCP's keep-alive and user timeout, so the kernel
+The library does not report how much of a file it has sent. It does set TCP's keep-alive and user timeout, so the kernel
 ends a connection on which the server has taken no byte for 30 s. What remains is a server that takes a whole file and
 then never answers. The limit for that is the time of a stall, plus the time that the bytes may need on the line.
 """

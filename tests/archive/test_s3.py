@@ -183,8 +183,8 @@ async def test_a_missing_right_is_named_at_once(bucket):
 
 async def test_a_panic_of_the_library_is_a_failure_of_the_store(bucket):
     # The library panics when the answer to a deletion names a key that it has not sent.
-    stranger = "<Error><Key>other</Key><Code>Odd</Code><Message>odd</Message></Error>"
-    bucket.answers = [web.Response(text=f"<DeleteResult>{stranger}</DeleteResult>")]
+    unsent = "<Error><Key>other</Key><Code>Odd</Code><Message>odd</Message></Error>"
+    bucket.answers = [web.Response(text=f"<DeleteResult>{unsent}</DeleteResult>")]
     store = store_at(bucket.url)
     with pytest.raises(StoreError, match="the library obstore has failed"):
         await store.delete(["file"])
