@@ -31,6 +31,11 @@ def gaps_of(topic: TopicCopy) -> tuple[Gap, ...]:
     return topic.gaps or tuple(Gap(partition=index, cause=GapCause.UNANSWERED) for index in topic.stale_partitions)
 
 
+def names_restore(mirror_source: str) -> bool:
+    """Whether a topic with this `mirror.source` is being restored; any other value is that of a mirror."""
+    return mirror_source.startswith("store:") or ":checkpoint:" in mirror_source
+
+
 def is_half_restored(topic: TopicCopy) -> bool:
     return any(gap.cause == GapCause.RESTORING for gap in topic.gaps)
 

@@ -1,18 +1,36 @@
-"""`kraft backup`: copy a running cluster to a folder or to S3."""
+"""`kraft backup`: copy a running cluster to a folder or to S3, delete old checkpoints, or check their age."""
 
 import re
+from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
+from archive.checkpoints import checkpoint_numbers
+from archive.completeness import is_complete, lack_lines
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
-from cli.copying.arguments import open_store, run_with_store, store_url, topic_pattern
-from cli.copying.backup_run import back_up
-from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, size_of
+from cli.copying.arguments import duration_ms, open_store, run_with_store, store_url, topic_pattern
+from cli.copying.backup_run import copy_cluster, earlier_copies, publish, read_state
+from cli.copying.checkpoint_history import check_age
+from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, names_text, size_of
+from cli.copying.pruning import Deletion, Keep, Pruning, plan_deletion
 from cli.copying.store_checkpoint import back_up_to_store
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
-from cli.terminal.rendering import count, print_document, size
+from cli.terminal.rendering import count, duration, print_document, size
+
+WAIT_MS: Final = 30_000
+
+
+def _keep(text: str) -> Keep:
+    if text.isdecimal() and len(text) < 10:
+        if int(text) < 1:
+            raise click.BadParameter("at least 1 checkpoint must be kept.")
+        return Keep(complete_count=int(text))
+    if text.lower().endswith("m"):  # six months must not be taken for six minutes
+        raise click.BadParameter(f"{text} could be minutes or months: write days, hours or seconds, such as 180d.")
+    return Keep(age_ms=duration_ms(text))
 
 
 @command()
@@ -23,34 +41,122 @@ from cli.terminal.rendering import count, print_document, size
     metavar="REGEX",
     help="Only the topics whose whole name matches, with their groups' offsets; no users or ACLs.",
 )
-def backup(*, url: FolderUrl | S3Url | None, pattern: re.Pattern[str] | None) -> None:
+@click.option(
+    "--keep",
+    type=_keep,
+    metavar="AGE|N",
+    help="After a complete backup, delete the checkpoints that are older than AGE (30d), or than N complete ones.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete; write and delete nothing.")
+@click.option(
+    *("--wait", "wait_ms"),
+    type=duration_ms,
+    metavar="TIME",
+    help="How long to wait for open transactions to end.  [default: 30s]",
+)
+@click.option(
+    *("--check-age", "age_ms_max"),
+    type=duration_ms,
+    metavar="AGE",
+    help="Only check that the newest complete checkpoint is not older (26h); this needs no cluster.",
+)
+def backup(
+    *,
+    url: FolderUrl | S3Url | None,
+    pattern: re.Pattern[str] | None,
+    keep: Keep | None,
+    dry_run: bool,
+    wait_ms: int | None,
+    age_ms_max: int | None,
+) -> None:
     """Copy a running cluster to URL: topics, records, the groups' offsets, settings, users, ACLs and quotas.
 
     URL is a folder on this machine, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the keys in AWS_ACCESS_KEY_ID
-    and AWS_SECRET_ACCESS_KEY. A further backup to it copies only what is new, adds a checkpoint, and deletes nothing.
+    and AWS_SECRET_ACCESS_KEY. A further backup to it copies only what is new, and adds a checkpoint. It deletes nothing
+    without --keep. The exit code is 1 if the checkpoint lacks records; it says which, and can still be restored.
 
     Without URL the cluster writes a checkpoint to its own store now: what its stored topics have, with all the rest.
 
     \b
-      kraft backup /mnt/backups/kraft
+      kraft backup /mnt/backups/kraft --keep 30d
       kraft backup 's3://backups/orders?region=eu-central-1' --topics 'orders-.*'
+      kraft backup /mnt/backups/kraft --check-age 26h
     """  # noqa: D301 - click's mark for "keep these lines"
-    if url is not None:
-        run_with_store(_back_up(url, pattern))
-    elif pattern is None:
+    if dry_run and keep is None:
+        raise click.UsageError("--dry-run shows what --keep would delete; `kraft restore URL --dry-run` checks files.")
+    if url is None:
+        given = {"--topics": pattern, "--keep": keep, "--wait": wait_ms, "--check-age": age_ms_max}
+        if options := [name for name, value in given.items() if value is not None]:
+            raise click.UsageError(f"{options[0]} needs a URL: the cluster itself decides what its own store has.")
         back_up_to_store(HttpClient.of(current()))
+    elif age_ms_max is not None:
+        if keep is not None or wait_ms is not None:
+            raise click.UsageError("--check-age makes no backup, so it goes with neither --keep nor --wait.")
+        run_with_store(_check_age(url, pattern, age_ms_max))
+    elif dry_run and keep is not None:
+        run_with_store(_show_deletion(url, pattern, keep))
     else:
-        raise click.UsageError("--topics needs a URL: a checkpoint in the cluster's store has all topics.")
+        run_with_store(_back_up(url, pattern, keep, wait_s=(WAIT_MS if wait_ms is None else wait_ms) / 1000))
 
 
-async def _back_up(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None) -> None:
+async def _back_up(
+    url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, keep: Keep | None, *, wait_s: float
+) -> None:
     invocation, store = current(), open_store(url)
-    checkpoint, new_bytes, failures = await back_up(HttpClient.of(invocation), store, pattern)
+    result = await copy_cluster(HttpClient.of(invocation), store, pattern, wait_s=wait_s)
+    checkpoint = result.checkpoint
+    pruning = Pruning(store, keep) if keep is not None and is_complete(checkpoint) else None
+    if pruning is not None:
+        await pruning.list_files()
+    await publish(store, result)
+    deletion = Deletion() if pruning is None else await pruning.delete(checkpoint)
+    facts = checkpoint_facts(checkpoint) | {"url": store.url, "new_bytes": result.new_bytes}
     text = (
         f"Backed up {contents_text(checkpoint)} as checkpoint {checkpoint.number} in {store.url}: "
-        f"{size(new_bytes)} new, {size(size_of(checkpoint))} in all."
+        f"{size(result.new_bytes)} new, {size(size_of(checkpoint))} in all."
     )
-    print_document(invocation, checkpoint_facts(checkpoint) | {"url": store.url, "new_bytes": new_bytes}, [text])
-    if failures:
-        heading = f"the checkpoint lacks the latest records of {count(len(failures), 'partition')}"
-        raise Failure(lines_text(heading, failures))
+    print_document(invocation, facts | _deletion_facts(deletion), [text, *_deletion_lines(deletion, is_done=True)])
+    if deletion.failure is not None:  # also with --quiet: a backup that grows for ever must not be silent
+        click.echo(f"kraft: the backup counts, but --keep could not delete everything: {deletion.failure}", err=True)
+    if lacks := lack_lines(checkpoint):
+        heading = f"checkpoint {checkpoint.number} is incomplete" + ("" if keep is None else ", so nothing was deleted")
+        raise Failure("\nkraft: ".join([lines_text(heading, lacks), *result.failures[:1]]))
+
+
+async def _show_deletion(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, keep: Keep) -> None:
+    invocation, store = current(), open_store(url)
+    state, numbers = read_state(HttpClient.of(invocation), pattern), await checkpoint_numbers(store)
+    state = replace(state, number=max(numbers, default=0) + 1)
+    await earlier_copies(store, numbers, state)  # refuses what the backup would refuse
+    deletion = await plan_deletion(store, state, keep)
+    lines = _deletion_lines(deletion, is_done=False) or ["A complete backup would now delete no checkpoint."]
+    print_document(invocation, {"url": store.url, "dry_run": True} | _deletion_facts(deletion), lines)
+
+
+def _deletion_facts(deletion: Deletion) -> dict[str, Any]:
+    return {
+        "deleted_checkpoints": deletion.checkpoints,
+        "deleted_files_count": deletion.files_count,
+        "deleted_bytes": deletion.size_bytes,
+        "lost_topics": sorted(topic.name for topic in deletion.lost_topics),
+        "deletion_failure": deletion.failure,
+    }
+
+
+def _deletion_lines(deletion: Deletion, *, is_done: bool) -> list[str]:
+    parts, lines = [], []
+    if numbers := [str(number) for number in deletion.checkpoints]:
+        parts.append(f"{'checkpoint' if len(numbers) == 1 else 'checkpoints'} {names_text(numbers)}")
+    if deletion.files_count:
+        parts.append(f"{count(deletion.files_count, 'file')} with {size(deletion.size_bytes)}")
+    if parts:
+        lines.append(f"{'Deleted' if is_done else 'A complete backup would now delete'} {', and '.join(parts)}.")
+    if names := sorted(topic.name for topic in deletion.lost_topics):
+        lines.append(f"These deleted topics {'are' if is_done else 'would be'} gone for good: {', '.join(names)}.")
+    return lines
+
+
+async def _check_age(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, age_ms_max: int) -> None:
+    checkpoint, age_ms = await check_age(open_store(url), pattern, age_ms_max)
+    text = f"Checkpoint {checkpoint.number} is complete, and {duration(age_ms)} old."
+    print_document(current(), checkpoint_facts(checkpoint) | {"age_ms": age_ms}, [text])

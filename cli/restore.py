@@ -1,25 +1,33 @@
 """`kraft restore`: bring a backup into a running cluster, check one, or list its checkpoints."""
 
+import dataclasses
 import re
-from dataclasses import dataclass
 
 import click
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint
-from archive.store import Store, StoreError
+from archive.completeness import is_half_restored, lack_lines, names_restore
+from archive.store import MissingFileError, Store, StoreError
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
 from cli.copying import state_restore
-from cli.copying.arguments import open_store, run_with_store, store_url, topic_pattern
-from cli.copying.checkpoint_choice import COLUMNS, check_files, choose_checkpoint, list_checkpoints
+from cli.copying.arguments import (
+    CheckpointChoice,
+    checkpoint_choice,
+    open_store,
+    run_with_store,
+    store_url,
+    topic_pattern,
+)
+from cli.copying.checkpoint_choice import check_files, choose_checkpoint, explaining_deletion, unfinished_choice
+from cli.copying.checkpoint_history import COLUMNS, list_checkpoints, passed_over_lines
 from cli.copying.checkpoint_texts import (
     checkpoint_facts,
     contents_text,
     lines_text,
     names_text,
     size_of,
-    stale_names,
     time_text,
 )
 from cli.copying.cluster_state import read_cluster_state
@@ -35,10 +43,10 @@ from cli.terminal.setting_units import parse_setting
 from metadata.topic_configs import MIRROR_SOURCE
 
 
-@dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True)
 class _Source:
     url: FolderUrl | S3Url
-    number: int | None
+    choice: CheckpointChoice
     pattern: re.Pattern[str] | None
     has_schemas: bool = True
 
@@ -60,11 +68,18 @@ class _Source:
     help="A setting for all restored topics, such as retention.ms=30d.",
 )
 @click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: as it was]")
-@click.option("--checkpoint", "number", type=click.IntRange(min=1), metavar="N", help="[default: the newest]")
+@click.option(
+    *("--checkpoint", "choice"),
+    type=checkpoint_choice,
+    metavar="N|TIME",
+    help="A number, or the newest one at a time such as 2026-01-31T03:00:00Z or -2d.  [default: the newest]",
+)
 @click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
 @click.option("--take-over", "takes_over", is_flag=True, help="Replace a lost cluster: adopt its store at URL.")
 @click.option("--without-schemas", is_flag=True, help="Leave the schema registry as it is.")
-@click.option("--list", "lists", is_flag=True, help="Only list the checkpoints.")
+@click.option(
+    "--list", "lists", is_flag=True, help="Only list the checkpoints, with what they lack and what has changed."
+)
 @click.option("--dry-run", is_flag=True, help="Only read and check every byte; this needs no cluster.")
 def restore(
     *,
@@ -73,7 +88,7 @@ def restore(
     prefix: str,
     settings: tuple[str, ...],
     replication_factor: int | None,
-    number: int | None,
+    choice: CheckpointChoice | None,
     allow_expiry: bool,
     takes_over: bool,
     without_schemas: bool,
@@ -93,13 +108,13 @@ def restore(
       kraft restore /mnt/backups/kraft --topics orders --prefix restored-
       kraft restore /mnt/backups/kraft --list
     """  # noqa: D301 - click's mark for "keep these lines"
-    if lists and (dry_run or number is not None):
+    if lists and (dry_run or choice is not None):
         raise click.UsageError("--list goes with neither --dry-run nor --checkpoint.")
-    if takes_over and (lists or dry_run or prefix or pattern is not None or number is not None):
+    if takes_over and (lists or dry_run or prefix or pattern is not None or choice is not None):
         raise click.UsageError(
             "--take-over restores all of the newest checkpoint: it goes with -c, -r and --allow-expiry."
         )
-    source = _Source(url, number, pattern, has_schemas=not without_schemas)
+    source = _Source(url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas)
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
     )
@@ -122,15 +137,23 @@ async def _list(source: _Source) -> None:
     print_rows(current(), COLUMNS, await list_checkpoints(open_store(source.url), source.pattern))
 
 
-async def _choose(store: Store, source: _Source) -> Checkpoint:
+async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint:
     """The checkpoint, with notices about what it lacks."""
-    checkpoint, notice = await choose_checkpoint(store, source.number, source.pattern), current().notice
+    checkpoint, notice = await choose_checkpoint(store, source.choice, source.pattern), current().notice
     if checkpoint.access is None and source.pattern is None:
         notice(f"Checkpoint {checkpoint.number} has only some topics, and no users or ACLs; --list shows the others.")
-    if stale := stale_names(checkpoint):
-        notice(f"These partitions did not answer for the checkpoint, and may lack records: {names_text(stale)}.")
+    if lacks := lack_lines(checkpoint):  # also with --quiet
+        click.echo("kraft: " + lines_text(f"checkpoint {checkpoint.number} is incomplete", lacks), err=True)
+    if mirrors := [
+        topic.name for topic in checkpoint.topics if topic.mirror_source and not names_restore(topic.mirror_source)
+    ]:
+        notice(
+            f"These topics were mirrors, and have only what had been copied from their source: {names_text(mirrors)}."
+        )
     if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
         notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")
+    for line in await passed_over_lines(store, checkpoint, source.pattern, prefix):
+        notice(line)
     return checkpoint
 
 
@@ -141,27 +164,39 @@ def _name(checkpoint: Checkpoint) -> str:
 async def _check(source: _Source) -> None:
     store = open_store(source.url)
     checkpoint = await _choose(store, source)
-    await check_files(store, checkpoint, reads_objects=True)
+    async with explaining_deletion(store, checkpoint):
+        await check_files(store, checkpoint, reads_objects=True)
     text = f"Every byte of {_name(checkpoint)} is intact: {contents_text(checkpoint)}, {size(size_of(checkpoint))}."
     print_document(current(), checkpoint_facts(checkpoint), [text])
 
 
 async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) -> None:
     invocation, store = current(), open_store(source.url)
-    checkpoint = await _choose(store, source)
+    client = HttpClient.of(invocation)
+    if source.choice == CheckpointChoice() and not takes_over:
+        source = dataclasses.replace(
+            source, choice=await unfinished_choice(client, store, source.pattern, choices.prefix)
+        )
+    checkpoint = await _choose(store, source, choices.prefix)
     if choices.prefix:
         checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
     if not source.has_schemas:
         checkpoint = without_schemas(checkpoint)
     elif source.pattern is not None:
         checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
-    problems = await (take_over if takes_over else _copy)(HttpClient.of(invocation), store, checkpoint, choices)
+    async with explaining_deletion(store, checkpoint):
+        problems = await (take_over if takes_over else _copy)(client, store, checkpoint, choices)
     facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
     text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
     print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
+    problems += [
+        f"the rest of topic {topic.name}: the checkpoint was made while that topic was being restored"
+        for topic in checkpoint.topics
+        if is_half_restored(topic)
+    ]
     if problems:
-        heading = f"the offsets of {count(len(problems), 'group')} were not restored; `kraft group seek` sets them"
-        raise Failure(lines_text(heading, problems))
+        were = "was" if len(problems) == 1 else "were"
+        raise Failure(lines_text(f"{count(len(problems), 'item')} {were} not restored", problems))
 
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
@@ -195,6 +230,10 @@ async def _write(
         if present is not None and present.access is not None and checkpoint.access is not None:
             state_restore.restore_quotas(client, checkpoint.access, present.access)
         topics.open()
+    except MissingFileError:
+        # `explaining_deletion` follows if the file will not return.
+        current().notice("The restore is not complete, and its topics are read-only.")
+        raise
     except (Failure, StoreError):
         current().notice("The restore is not complete, and its topics are read-only: the same command goes on with it.")
         raise

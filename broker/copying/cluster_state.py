@@ -1,6 +1,7 @@
 """The part of a checkpoint that the image and the group coordinators have: everything but the records."""
 
 from collections.abc import Mapping
+from uuid import UUID
 
 from msgspec import Raw, msgpack
 
@@ -9,9 +10,12 @@ from archive.checkpoints import (
     RETENTION_KEYS,
     AccessCopy,
     Checkpoint,
+    Gap,
+    GapCause,
     PartitionCopy,
     TopicCopy,
 )
+from archive.completeness import names_restore, with_gaps
 from broker.groups.all_offsets import OffsetsByGroup
 from broker.steps import collect
 from metadata.access.access_state import AccessControl
@@ -19,6 +23,15 @@ from metadata.broker_settings import CLUSTER_WIDE
 from metadata.image import Image, Topic
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
+
+
+async def offsets_in(image: Image, offsets: OffsetsByGroup, topic_ids: Mapping[str, UUID]) -> OffsetsByGroup:
+    """The offsets in topics that `image` still has. `topic_ids` has the topics from before the offsets were read."""
+    same = {name for name, topic_id in topic_ids.items() if image.topic_ids.get(name) == topic_id}
+    groups = await collect(
+        (group_id, [offset for offset in committed if offset.topic in same]) for group_id, committed in offsets.items()
+    )
+    return {group_id: committed for group_id, committed in groups if committed}
 
 
 async def cluster_state(
@@ -48,11 +61,15 @@ async def cluster_state(
 
 
 def _topic_copy(topic: Topic, defaults: Mapping[str, str]) -> TopicCopy:
-    return TopicCopy(
+    copy = TopicCopy(
         topic_id=topic.topic_id,
         name=topic.name,
         replication_factor=topic.partitions[0].target_count,
         configs={key: value for key, value in topic.configs.items() if key != MIRROR_SOURCE},
         retention={key: in_force(key, topic.configs, defaults) for key in RETENTION_KEYS},
         partitions=(PartitionCopy(),) * len(topic.partitions),
+        mirror_source=topic.configs.get(MIRROR_SOURCE, ""),
     )
+    if not names_restore(copy.mirror_source):
+        return copy
+    return with_gaps(copy, (Gap(partition=index, cause=GapCause.RESTORING) for index in range(len(copy.partitions))))

@@ -36,6 +36,16 @@ class NextObject(NamedTuple):
     """Of the object's last batch; -1 without one."""
     is_cleaned: bool
     """Whether the cleaner has removed a record from the object's range. It may have been a tombstone."""
+    high_watermark: int
+    open_producer_id: int
+    """See `oldest_open_producer`."""
+
+
+def oldest_open_producer(replica: Replica) -> int:
+    """The producer whose transaction holds the last stable offset back; -1 if none. Raises KAFKA_STORAGE_ERROR."""
+    if replica.log.readable_end_offset(committed_only=True) >= replica.high_watermark:
+        return -1
+    return next((transaction.producer_id for transaction in replica.log.open_transactions()), -1)
 
 
 async def read_next_object(
@@ -47,6 +57,7 @@ async def read_next_object(
     Raises as `Replica.fetch` and `Replica.latest_offset`.
     """
     log, start_offset, end_offset = replica.log, replica.earliest_offset, replica.latest_offset(committed_only=True)
+    high_watermark, producer_id = replica.high_watermark, oldest_open_producer(replica)
     offset = max(offset, start_offset)
     if offset > replica.high_watermark:
         return None
@@ -66,7 +77,8 @@ async def read_next_object(
             aborts=[(*abort, marker_offset) for abort, marker_offset in aborts.items()],
         )
         is_cleaned = was_compacted and records_count < position - offset
-        return NextObject(stored, start_offset, end_offset, -1 if batch is None else batch.crc, is_cleaned)
+        last_crc = -1 if batch is None else batch.crc
+        return NextObject(stored, start_offset, end_offset, last_crc, is_cleaned, high_watermark, producer_id)
 
     return await asyncio.to_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
 

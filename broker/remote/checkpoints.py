@@ -1,5 +1,6 @@
 """The controller writes the store's checkpoints: it reads the groups' offsets, has the leaders upload their tails,
 announces a token, and creates the file if its number is free. So no group is ahead of the records (R5).
+`completeness.py` makes sure that no open transaction hides records from it unnoticed.
 
 A process waits a whole interval before its first one. If it belongs to a copy of a cluster that still runs, that
 cluster writes its next checkpoint first, and stays the owner.
@@ -15,14 +16,17 @@ from msgspec import Raw, Struct, msgpack
 from msgspec.structs import replace
 
 from archive.checkpoints import SCHEMAS, Checkpoint, PartitionCopy, TopicCopy, create_checkpoint, read_checkpoint
+from archive.completeness import hold_groups_back, lack_lines, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
 from archive.names import TOPICS_PREFIX, parse_key
 from archive.store import StoreError
 from broker.calls.messages import BrokerCall
-from broker.copying.cluster_state import cluster_state
+from broker.copying.cluster_state import cluster_state, offsets_in
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.all_offsets import OffsetsByGroup, collect_all_offsets
+from broker.remote import completeness
+from broker.remote.completeness import AwaitStableOffsets, Tails
 from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
@@ -31,10 +35,10 @@ from broker.steps import collect
 from kraft.background.backoff import pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
 from kraft.errors import QuorumError
-from metadata.image import Image
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
 from metadata.remote.remote_state import CheckpointToken
-from metadata.remote.topic_rules import is_stored
+from metadata.remote.topic_rules import COPY_DISABLE, is_stored
 from schemas.copies import RegistryCopy
 from wire.errors import ErrorCode, RefusedError
 
@@ -63,6 +67,7 @@ class WrittenCheckpoint(Struct, frozen=True, kw_only=True):
     size_bytes: int
     stale_partitions: list[str]
     has_stale_groups: bool
+    lacks: list[str] = []
 
 
 class WriteCheckpoint(BrokerCall[WrittenCheckpoint], frozen=True):
@@ -115,6 +120,7 @@ class Checkpoints:
         self._settled: dict[Key, Settled] = {}
         incoming = context.coordinators.calls.incoming
         incoming.serve(StoreTails, lambda _: leaders.store_tails(TAILS_TIMEOUT_S))
+        incoming.serve(AwaitStableOffsets, lambda call: completeness.await_stable_offsets(context, call))
         incoming.serve(WriteCheckpoint, self._answer)
 
     def on_checkpoint(self) -> None:
@@ -197,7 +203,7 @@ class Checkpoints:
             if (found := parse_key(key)) is not None and found.writer_id != self._context.image.quorum_id:
                 raise StoreError(f"{store.url} has the files of a backup or another cluster: choose an empty place")
         token = await announce(self._context, number)
-        checkpoint = await self._checkpoint_of(self._context.image, {}, set(), number=number, token=token)
+        checkpoint = await self._checkpoint_of(self._context.image, {}, Tails(), number=number, token=token)
         await publish(self._context, self._ownership, checkpoint, is_new_store=True)
         logger().info("store claimed", url=store.url)
 
@@ -211,19 +217,22 @@ class Checkpoints:
             last = await read_checkpoint(self._ownership.store, previous.number)
             topic_ids = {topic.name: topic.topic_id for topic in last.topics}
             offsets = {group_id: list(committed) for group_id, committed in last.groups.items()}
-        answered = await self._store_tails()
+        tails = await self._complete_tails()
         token = await announce(context, previous.number + 1)
         image = context.image
-        same = {name for name, topic_id in topic_ids.items() if image.topic_ids.get(name) == topic_id}
-        offsets = dict(
-            await collect((group, [one for one in all_ if one.topic in same]) for group, all_ in offsets.items())
-        )
-        checkpoint = await self._checkpoint_of(image, offsets, answered, number=previous.number + 1, token=token)
+        offsets = await offsets_in(image, offsets, topic_ids)
+        checkpoint = await self._checkpoint_of(image, offsets, tails, number=previous.number + 1, token=token)
+        if has_stale_groups:
+            checkpoint = replace(checkpoint, has_earlier_groups=True)
+        elif may_lack_results(checkpoint):
+            checkpoint = hold_groups_back(checkpoint, await read_checkpoint(self._ownership.store, previous.number))
         checkpoint = await self._with_schemas(checkpoint, previous.number)
         await publish(context, self._ownership, checkpoint, is_new_store=False)
         self.on_checkpoint()
-        written = _summary(checkpoint, has_stale_groups=has_stale_groups)
+        written = _summary(checkpoint)
         logger().info("checkpoint written", number=written.number, stale_partitions=len(written.stale_partitions))
+        if written.lacks:
+            logger().warning("checkpoint incomplete", number=written.number, reason=written.lacks[0])
         if context.now_s >= self._sweep_at_s and (self._sweeping is None or self._sweeping.done()):
             self._sweeping = self._tasks.start(self._sweep(checkpoint, image), "sweep")
         return written
@@ -252,6 +261,19 @@ class Checkpoints:
             section = {SCHEMAS: sections.get(SCHEMAS) or Raw(msgpack.encode(RegistryCopy(highest_id=1)))}
         return replace(checkpoint, sections={**checkpoint.sections, **section})
 
+    async def _complete_tails(self) -> Tails:
+        """Have the leaders wait for their open transactions, and then upload all that is stable."""
+        context = self._context
+        if context.image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+            return Tails(await self._store_tails())
+        wait_s = min(max(self._interval_s, completeness.WAIT_MIN_S), completeness.WAIT_MAX_S)
+        ends = await completeness.collect_ends(context, wait_s)
+        names = await completeness.transactional_ids(context, ends)
+        stored = await self._store_tails()
+        if stored - ends.keys():  # these partitions have got their leaders in between
+            ends = await completeness.collect_ends(context, 0.0) | ends
+        return Tails(stored, ends, names)
+
     async def _store_tails(self) -> set[Key]:
         async def ask(broker_id: int) -> list[Key]:
             with suppress(RefusedError, OutcomeUnknownError):
@@ -263,17 +285,17 @@ class Checkpoints:
         return {key for keys in answers for key in keys}
 
     async def _checkpoint_of(
-        self, image: Image, offsets: OffsetsByGroup, answered: set[Key], *, number: int, token: UUID
+        self, image: Image, offsets: OffsetsByGroup, tails: Tails, *, number: int, token: UUID
     ) -> Checkpoint:
         context = self._context
         state = await cluster_state(
             image,
-            {group_id: committed for group_id, committed in offsets.items() if committed},
+            offsets,
             topic_defaults=context.reconciler.topic_defaults,
             control=context.authorizer.control,
             now_ms=context.node.machine.clock.wall_ms(),
         )
-        topics = await collect(_with_records(topic, image, answered) for topic in state.topics)
+        topics = await collect(_with_records(topic, image, tails) for topic in state.topics)
         return replace(state, number=number, token=token, topics=tuple(topics))
 
     async def _sweep(self, checkpoint: Checkpoint, image: Image) -> None:
@@ -295,10 +317,10 @@ class Checkpoints:
             self._sweep_at_s = context.now_s + SWEEP_PAUSE * (context.now_s - began_s)
 
 
-def _with_records(copy: TopicCopy, image: Image, answered: set[Key]) -> TopicCopy:
+def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
     topic = image.topics[copy.topic_id]
     if not is_stored(topic.configs):
-        return replace(copy, has_records=False)
+        return replace(copy, has_records=False, gaps=(), stale_partitions=())
     partitions = []
     for index, state in enumerate(topic.partitions):
         stored = image.remote.partition(topic.topic_id, index)
@@ -313,11 +335,14 @@ def _with_records(copy: TopicCopy, image: Image, answered: set[Key]) -> TopicCop
                 leader_epoch=state.leader_epoch,
             )
         )
-    stale = tuple(index for index in range(len(partitions)) if (topic.topic_id, index) not in answered)
-    return replace(copy, partitions=tuple(partitions), stale_partitions=stale)
+    is_copied = topic.configs.get(COPY_DISABLE) != "true"
+    gaps = (
+        tails.gap_of((topic.topic_id, index), stored, is_copied=is_copied) for index, stored in enumerate(partitions)
+    )
+    return with_gaps(replace(copy, partitions=tuple(partitions)), filter(None, gaps))
 
 
-def _summary(checkpoint: Checkpoint, *, has_stale_groups: bool) -> WrittenCheckpoint:
+def _summary(checkpoint: Checkpoint) -> WrittenCheckpoint:
     topics = checkpoint.topics
     return WrittenCheckpoint(
         number=checkpoint.number,
@@ -327,5 +352,6 @@ def _summary(checkpoint: Checkpoint, *, has_stale_groups: bool) -> WrittenCheckp
         groups_count=len(checkpoint.groups),
         size_bytes=sum(copy.size_bytes for topic in topics for copy in topic.partitions),
         stale_partitions=[f"{topic.name}-{index}" for topic in topics for index in topic.stale_partitions],
-        has_stale_groups=has_stale_groups,
+        has_stale_groups=checkpoint.has_earlier_groups,
+        lacks=lack_lines(checkpoint),
     )

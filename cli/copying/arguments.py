@@ -1,17 +1,20 @@
-"""What both commands take: a store's URL and a pattern of topics; and how a store's failure ends them."""
+"""What the commands take: a store's URL, a pattern of topics, and times; and how a store's failure ends them."""
 
 import asyncio
 import re
+import time
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import click
 
 from archive import opening
 from archive.store import DamagedFileError, DeniedError, MissingFileError, NewerFormatError, Patience, Store, StoreError
 from archive.store_url import FolderUrl, S3Url, parse_store_url
+from broker.configuration.units import without_unit
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
+from cli.terminal.offsets import parse_moment_ms
 
 T = TypeVar("T")
 PATIENCE_MINUTES: Final = 3
@@ -39,6 +42,32 @@ def open_store(url: FolderUrl | S3Url) -> Store:
         notice(f"Trying again for up to {PATIENCE_MINUTES} minutes: {error}")
 
     return opening.open_store(url, patience=Patience(PATIENCE_MINUTES * 60, on_delay))
+
+
+def duration_ms(text: str) -> int:
+    """A time with its unit, such as `30d`; 0 needs none."""
+    try:
+        if text == "0" or text[-1:].isalpha():
+            return int(without_unit(".ms", text))
+    except ValueError:
+        pass
+    raise click.BadParameter(f"{text} is no time with a unit, such as 90s, 26h or 30d.")
+
+
+class CheckpointChoice(NamedTuple):
+    """What `--checkpoint` says; without it, both fields are None."""
+
+    number: int | None = None
+    time_ms: int | None = None
+
+
+def checkpoint_choice(text: str) -> CheckpointChoice:
+    if text.isdecimal() and len(text) <= 10:
+        return CheckpointChoice(number=int(text))
+    time_ms = parse_moment_ms(text.removeprefix("@"), time.time_ns() // 1_000_000)
+    if time_ms is None:
+        raise click.BadParameter(f"{text} is neither a number nor a time, such as 2026-01-31T03:00:00Z or -2d.")
+    return CheckpointChoice(time_ms=time_ms)
 
 
 def run_with_store(work: Coroutine[Any, Any, T]) -> T:

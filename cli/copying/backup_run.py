@@ -1,13 +1,15 @@
 """One backup: read the groups and the rest of the state, copy what is new in each partition, write the checkpoint.
 
-The groups come first, so none is ahead of the records (R5). The checkpoint comes last, so a backup that is cut short
-changes nothing for a restore; the file `unfinished` lets the next one go on. No other file is deleted or replaced.
+The groups come first, and each partition is copied up to the high watermark that it has after that. So no group is
+ahead of its input or of its results (R5). The checkpoint comes last, so a backup that is cut short changes nothing for
+a restore; the file `unfinished` lets the next one go on. No file of an earlier backup is deleted or replaced here.
 """
 
 import asyncio
 import contextlib
 import re
 import secrets
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -15,19 +17,23 @@ from msgspec.structs import replace
 
 from archive.checkpoints import (
     Checkpoint,
+    Gap,
+    GapCause,
     TopicCopy,
+    checkpoint_key,
     checkpoint_numbers,
     create_checkpoint,
     decode_checkpoint,
     encode_checkpoint,
     read_checkpoint,
 )
+from archive.completeness import hold_groups_back, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.client.cluster_partitions import list_topics
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying.cluster_state import keep_topics, read_cluster_state, select_topics
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
@@ -44,38 +50,91 @@ CHECKPOINTS_SEARCHED: Final = 10
 
 class BackupResult(NamedTuple):
     checkpoint: Checkpoint
+    bases: set[int]
+    """The numbers of the checkpoints whose copies this one continues."""
     new_bytes: int
     failures: list[str]
-    """Of the partitions whose copy is not up to date."""
+    """Of the partitions that did not answer."""
 
 
-async def back_up(client: HttpClient, store: Store, pattern: re.Pattern[str] | None) -> BackupResult:
-    state = _read_state(client, pattern)
+async def copy_cluster(
+    client: HttpClient, store: Store, pattern: re.Pattern[str] | None, *, wait_s: float
+) -> BackupResult:
+    """Write all files but the checkpoint, which `publish` writes. `wait_s`: how long to wait for open transactions."""
+    state = read_state(client, pattern)
     if isinstance(store, FolderStore):
         store.make_folder()
     numbers = await checkpoint_numbers(store)
     state = replace(state, number=max(numbers, default=0) + 1)
-    earlier = await _earlier_copies(store, numbers, state)
+    earlier, bases = await earlier_copies(store, numbers, state)
     run = _Run(store, state, earlier)
-    await run.copy_records(client)
-    checkpoint = run.checkpoint()
+    await run.copy_records(client, wait_s)
+    checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if any(failure.exit_code is ExitCode.NOT_FOUND for failure in run.failures.values()):
         existing = {topic.topic_id for topic in read_cluster_state(client, is_whole=pattern is None).topics}
         checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id in existing or not topic.stale_partitions)
+    if may_lack_results(checkpoint):
+        checkpoint = hold_groups_back(checkpoint, await _previous_checkpoint(store, numbers, state.pattern))
     checkpoint = with_schemas(client, checkpoint, is_whole=pattern is None)
-    if not await create_checkpoint(store, checkpoint):
-        raise Failure(f"another backup has just written checkpoint {state.number} in {store.url}", ExitCode.CONFLICT)
-    with contextlib.suppress(StoreError):  # its number is used up, so the next backup ignores it
-        await store.delete([UNFINISHED])
     failures = [
         f"{topic.name}-{index}: {run.failures[topic.topic_id, index].message}"
         for topic in checkpoint.topics
         for index in topic.stale_partitions
+        if (topic.topic_id, index) in run.failures
     ]
-    return BackupResult(checkpoint, run.progress.size_bytes, failures)
+    return BackupResult(checkpoint, bases, run.progress.size_bytes, failures)
 
 
-def _read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoint:
+async def publish(store: Store, result: BackupResult) -> None:
+    """Write the checkpoint; raises Failure if another backup to the same URL has finished meanwhile.
+
+    A free number does not prove that none has, because `--keep` frees numbers. And it may have deleted the files that
+    this checkpoint builds on. It deletes checkpoints before it decides about files, and this function looks for them
+    after it has written its own, so at least one of the two notices the other (R6).
+    """
+    number = result.checkpoint.number
+
+    async def is_undisturbed(newest_number: int) -> bool:
+        numbers = await checkpoint_numbers(store)
+        return max(numbers, default=0) <= newest_number and result.bases.issubset(numbers)
+
+    if await is_undisturbed(number - 1) and await create_checkpoint(store, result.checkpoint):
+        if await is_undisturbed(number):
+            with contextlib.suppress(StoreError):  # its number is used up, so the next backup ignores it
+                await store.delete([UNFINISHED])
+            return
+        await store.delete([checkpoint_key(number)])
+    raise Failure(
+        f"another backup has just written or deleted a checkpoint in {store.url}, so this one does not count: "
+        "run it again",
+        ExitCode.CONFLICT,
+    )
+
+
+def _transactional_ids(client: HttpClient) -> dict[int, str]:
+    """Of the open transactions that the user may describe, by producer id. The backup does not depend on them."""
+    with contextlib.suppress(Failure):
+        rows = client.get_list(f"{CLUSTER}/transactions?state=open")
+        return {row["producer_id"]: row["transactional_id"] for row in rows}
+    return {}
+
+
+def covers(checkpoint: Checkpoint, pattern: str | None) -> bool:
+    """Whether the checkpoint has all topics that a backup with this `--topics`, or without any, had got then."""
+    return checkpoint.access is not None or (pattern is not None and checkpoint.pattern == pattern)
+
+
+async def _previous_checkpoint(store: Store, numbers: list[int], pattern: str | None) -> Checkpoint | None:
+    """A checkpoint of other topics does not count: its groups may be ahead of results in topics that it leaves out."""
+    for number in reversed(numbers):
+        with contextlib.suppress(DamagedFileError, MissingFileError):
+            if covers(checkpoint := await read_checkpoint(store, number), pattern):
+                return checkpoint
+    return None
+
+
+def read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoint:
+    """The next checkpoint, without its number and records."""
     if pattern is None:
         return select_topics(read_cluster_state(client, is_whole=True), None)
     before = _matching_names(client, pattern)
@@ -85,23 +144,25 @@ def _read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoi
         raise Failure(f"a backup of topic {min(hidden)} needs DESCRIBE_CONFIGS and READ on it", ExitCode.DENIED)
     if not state.topics:
         raise Failure(f"--topics {pattern.pattern} matches the whole name of no topic", ExitCode.NOT_FOUND)
-    return state
+    return replace(state, pattern=pattern.pattern)
 
 
 def _matching_names(client: HttpClient, pattern: re.Pattern[str]) -> set[str]:
     return set(filter(pattern.fullmatch, (row["topic_name"] for row in list_topics(client, internal=False))))
 
 
-async def _earlier_copies(store: Store, numbers: list[int], state: Checkpoint) -> dict[UUID, TopicCopy]:
-    """The last copy of each topic; refuses a store that is not this cluster's backup."""
+async def earlier_copies(store: Store, numbers: list[int], state: Checkpoint) -> tuple[dict[UUID, TopicCopy], set[int]]:
+    """The last copy of each topic, and the checkpoints that have them; refuses what is not this cluster's backup."""
     wanted = {topic.topic_id for topic in state.topics}
-    found: dict[UUID, TopicCopy] = {}
+    copies: dict[UUID, TopicCopy] = {}
+    bases: set[int] = set()
 
     def take(checkpoint: Checkpoint) -> None:
         _check_owner(store, checkpoint, state)
         for topic in checkpoint.topics:
-            if topic.topic_id in wanted:
-                found.setdefault(topic.topic_id, topic)
+            if topic.topic_id in wanted and topic.topic_id not in copies:
+                copies[topic.topic_id] = topic
+                bases.add(checkpoint.number)
 
     with contextlib.suppress(DamagedFileError, MissingFileError):
         unfinished = decode_checkpoint(await store.read(UNFINISHED), place=f"{UNFINISHED} in {store.url}")
@@ -110,12 +171,14 @@ async def _earlier_copies(store: Store, numbers: list[int], state: Checkpoint) -
     for number in numbers[::-1][:CHECKPOINTS_SEARCHED]:
         try:
             take(await read_checkpoint(store, number))
+        except MissingFileError:
+            continue  # the `--keep` of another backup has just deleted it
         except DamagedFileError as error:
             if number == numbers[-1]:  # only it says whose store this is
                 raise Failure(f"{error}; move that file away, or back up to another URL") from None
-        if len(found) == len(wanted):
+        if len(copies) == len(wanted):
             break
-    return found
+    return copies, bases - {state.number}
 
 
 def _check_owner(store: Store, checkpoint: Checkpoint, state: Checkpoint) -> None:
@@ -143,14 +206,14 @@ class _Run:
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
                 self._partitions[topic.topic_id, index] = PartitionBackup(files, WRITER, copies.get(index), name=name)
+        self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}
         """Why a partition's copy is not up to date."""
         self.progress = Progress("Copied", len(self._partitions))
         self._waits_for_leaders = True
 
-    async def copy_records(self, client: HttpClient) -> None:
-        jobs = ((topic, index) for topic in self._state.topics for index in range(len(topic.partitions)))
-        copying = asyncio.create_task(run_requests(client, jobs, self._copy))
+    async def copy_records(self, client: HttpClient, wait_s: float) -> None:
+        copying = asyncio.create_task(self._copy_all(client, wait_s))
         try:
             with self.progress.line:
                 while not (await asyncio.wait([copying], timeout=SAVE_S))[0]:
@@ -163,7 +226,23 @@ class _Run:
                 await self._save_progress()
             raise
 
-    async def _copy(self, client: HttpClient, job: tuple[TopicCopy, int]) -> None:
+    async def _copy_all(self, client: HttpClient, wait_s: float) -> None:
+        """Copy what is stable everywhere first: most open transactions end meanwhile, and all share one wait."""
+        await run_requests(client, self._jobs, self._copy)
+        if wait_s and (waiting := self.waiting_jobs()):
+            until_s = asyncio.get_running_loop().time() + wait_s
+            self.progress.line.show(f"Waiting up to {wait_s:g} s for open transactions")
+            await run_requests(client, waiting, lambda own, job: self._copy(own, job, wait_until_s=until_s))
+
+    def waiting_jobs(self) -> list[tuple[TopicCopy, int]]:
+        """The partitions in which an open transaction keeps records out of the copy."""
+        return [
+            (topic, index)
+            for topic, index in self._jobs
+            if (key := (topic.topic_id, index)) not in self.failures and self._partitions[key].gap is not None
+        ]
+
+    async def _copy(self, client: HttpClient, job: tuple[TopicCopy, int], *, wait_until_s: float = 0.0) -> None:
         """Note a refusal that concerns only this partition, and raise all other errors."""
         topic, index = job
         routes = PartitionRoutes(
@@ -174,25 +253,32 @@ class _Run:
             waits_for_leader=self._waits_for_leaders,
         )
         try:
-            await self._partitions[topic.topic_id, index].run(routes, self.progress)
+            await self._partitions[topic.topic_id, index].run(routes, self.progress, wait_until_s=wait_until_s)
         except (RequestFailure, UnsettledError) as failure:
             if failure.exit_code is ExitCode.DENIED:
                 raise
             if failure.exit_code is ExitCode.UNAVAILABLE:
                 self._waits_for_leaders = False  # a failover has had its time
             self.failures[topic.topic_id, index] = failure
-        self.progress.add(partitions=1)
+        if not wait_until_s:
+            self.progress.add(partitions=1)
 
     async def _save_progress(self) -> None:
         if self.progress.size_bytes:
-            progress = replace(self.checkpoint(), groups={}, settings={}, access=None, sections={})
+            progress = replace(self.checkpoint({}), groups={}, settings={}, access=None, sections={})
             await self._store.put(UNFINISHED, encode_checkpoint(progress))
 
-    def checkpoint(self) -> Checkpoint:
+    def checkpoint(self, transactional_ids: Mapping[int, str]) -> Checkpoint:
+        def gap_of(topic_id: UUID, index: int) -> Gap | None:
+            if (topic_id, index) in self.failures:
+                return Gap(partition=index, cause=GapCause.UNANSWERED)
+            gap = self._partitions[topic_id, index].gap
+            return gap and replace(gap, transactional_id=transactional_ids.get(gap.producer_id))
+
         topics = []
         for topic in self._state.topics:
             indexes = range(len(topic.partitions))
             copies = tuple(self._partitions[topic.topic_id, index].copy for index in indexes)
-            stale = tuple(index for index in indexes if (topic.topic_id, index) in self.failures)
-            topics.append(replace(topic, partitions=copies, stale_partitions=stale))
+            gaps = filter(None, (gap_of(topic.topic_id, index) for index in indexes))
+            topics.append(with_gaps(replace(topic, partitions=copies), gaps))
         return replace(self._state, topics=tuple(topics))

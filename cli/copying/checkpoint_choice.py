@@ -1,34 +1,37 @@
-"""Finds the checkpoint that a restore takes, lists all of a store, and checks the files of one."""
+"""Finds the checkpoint that a restore takes, and checks its files."""
 
+import contextlib
 import re
 import shlex
-from typing import Any, Final
+from collections.abc import AsyncIterator
+from typing import Final
 
-from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint
+from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint, read_checkpoint_head
+from archive.completeness import is_half_restored
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError, NewerFormatError, Store
+from archive.store import DamagedFileError, MissingFileError, Store
+from cli.client.cluster_partitions import list_topics
+from cli.client.http_client import HttpClient
+from cli.copying.arguments import CheckpointChoice
 from cli.copying.backup_run import UNFINISHED
-from cli.copying.checkpoint_texts import checkpoint_facts, lines_text, names_text, size_of
+from cli.copying.checkpoint_texts import lines_text, size_of
 from cli.copying.cluster_state import select_topics
 from cli.copying.stored_records import CurrentCopies, read_manifest_of, read_pieces
 from cli.copying.workers import Progress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
-from cli.terminal.rendering import Column, count, size
+from cli.terminal.rendering import count
 
-COLUMNS: Final = (
-    Column("CHECKPOINT", "checkpoint"),
-    Column("TIME", "time"),
-    Column("TOPICS", lambda row: len(row["topics"]) if "topics" in row else None),
-    Column("PARTITIONS", "partitions_count", spare=1),
-    Column("GROUPS", "groups_count", spare=1),
-    Column("SIZE", lambda row: size(row["size_bytes"]) if "size_bytes" in row else None),
-    Column("CLUSTER", "cluster_id", wide=True),
-    Column("NOTE", "note"),
-)
+_RESTORE_SOURCE: Final = re.compile(r".*:checkpoint:(\d+):(\d+)")
+"""The `mirror.source` of a topic that is being restored has the number and the time of its checkpoint."""
 
 
-async def _numbers(store: Store) -> list[int]:
+class UnusableFilesError(Failure):
+    """Files of a checkpoint are missing or damaged."""
+
+
+async def existing_numbers(store: Store) -> list[int]:
+    """The numbers of the checkpoints, oldest first; raises Failure if there is none."""
     numbers = await checkpoint_numbers(store)
     if numbers:
         return numbers
@@ -42,43 +45,82 @@ async def _numbers(store: Store) -> list[int]:
     )
 
 
-async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> list[dict[str, Any]]:
-    """A row for each checkpoint; with a pattern, for those that have such topics, and only about these."""
-    rows: list[dict[str, Any]] = []
-    for number in await _numbers(store):
-        try:
-            whole = await read_checkpoint(store, number)
-        except (DamagedFileError, MissingFileError, NewerFormatError) as error:
-            rows.append({"checkpoint": number, "note": str(error)})
-            continue
-        facts = checkpoint_facts(select_topics(whole, pattern))
-        notes = ["some topics"] if whole.access is None else []
-        notes += [f"behind in {names_text(stale)}"] if (stale := facts["stale_partitions"]) else []
-        if pattern is None or facts["topics"]:
-            rows.append(facts | {"is_whole": whole.access is not None, "note": "; ".join(notes) or None})
-    return rows
+async def choose_checkpoint(store: Store, choice: CheckpointChoice, pattern: re.Pattern[str] | None) -> Checkpoint:
+    """The selected part of a checkpoint; by default of the newest one that has a matching topic.
 
-
-async def choose_checkpoint(store: Store, number: int | None, pattern: re.Pattern[str] | None) -> Checkpoint:
-    """The selected part of checkpoint `number`; by default of the newest one that has a matching topic."""
-    numbers = await _numbers(store)
-    if number is not None and number not in numbers:
+    Matching topics that were all still being restored count only if no earlier checkpoint has better ones.
+    """
+    numbers, notice = await existing_numbers(store), current().notice
+    if choice.number is not None and choice.number not in numbers:
         raise Failure(
-            f"there is no checkpoint {number} in {store.url}: the newest is {numbers[-1]}; --list shows all",
+            f"there is no checkpoint {choice.number} in {store.url}: the newest is {numbers[-1]}; --list shows all",
             ExitCode.NOT_FOUND,
         )
-    for candidate in reversed(numbers) if number is None else [number]:
+    candidates = numbers[::-1] if choice.number is None else [choice.number]
+    if choice.time_ms is not None:
+        candidates = await _numbers_until(store, candidates, choice.time_ms)
+    half_restored = None
+    for number in candidates:
         try:
-            checkpoint = select_topics(await read_checkpoint(store, candidate), pattern)
+            checkpoint = select_topics(await read_checkpoint(store, number), pattern)
         except DamagedFileError as error:
             raise Failure(f"{error}; choose another one with --list and --checkpoint") from None
-        if pattern is None or checkpoint.topics:
-            if number is None and candidate != numbers[-1]:
-                current().notice(f"Checkpoint {candidate} is the newest with such a topic.")
+        if pattern is None or not all(map(is_half_restored, checkpoint.topics)):
+            if number != candidates[0]:
+                that_is = "" if half_restored is None else " that was not being restored itself"
+                notice(f"Checkpoint {number} is the newest with such a topic{that_is}.")
             return checkpoint
+        if checkpoint.topics and half_restored is None:
+            half_restored = checkpoint
+    if half_restored is not None:
+        return half_restored
     assert pattern is not None
-    where = store.url if number is None else f"checkpoint {number}"
+    where = store.url if choice == CheckpointChoice() else f"checkpoint {candidates[0]}"
     raise Failure(f"--topics {pattern.pattern} matches the whole name of no topic in {where}", ExitCode.NOT_FOUND)
+
+
+async def _numbers_until(store: Store, newest_first: list[int], time_ms: int) -> list[int]:
+    """Those from the newest checkpoint at or before that time on. Times count in seconds, as `--list` shows them."""
+    for position, number in enumerate(newest_first):
+        try:
+            if (await read_checkpoint_head(store, number)).created_ms // 1000 <= time_ms // 1000:
+                return newest_first[position:]
+        except (DamagedFileError, MissingFileError) as error:
+            current().notice(f"Passed over checkpoint {number}: {error}.")
+    raise Failure(f"no checkpoint in {store.url} is as old as that; --list shows their times", ExitCode.NOT_FOUND)
+
+
+async def unfinished_choice(
+    client: HttpClient, store: Store, pattern: re.Pattern[str] | None, prefix: str
+) -> CheckpointChoice:
+    """The checkpoint from which this command has begun to restore, if any. A backup may have added newer ones since."""
+    numbers = await existing_numbers(store)
+    begun = {
+        (int(source[1]), int(source[2]))
+        for row in list_topics(client, internal=False)
+        if (source := _RESTORE_SOURCE.match(row.get("mirror_source", "")))
+        and row["topic_name"].startswith(prefix)
+        and (pattern is None or pattern.fullmatch(row["topic_name"].removeprefix(prefix)))
+    }
+    for number, created_ms in sorted(begun, reverse=True):
+        if number in numbers and (await read_checkpoint_head(store, number)).created_ms == created_ms:
+            current().notice(f"Going on with the restore from checkpoint {number}.")
+            return CheckpointChoice(number=number)
+    return CheckpointChoice()
+
+
+@contextlib.asynccontextmanager
+async def explaining_deletion(store: Store, checkpoint: Checkpoint) -> AsyncIterator[None]:
+    """If the work fails because `kraft backup --keep` has deleted the checkpoint meanwhile, say that."""
+    try:
+        yield
+    except (MissingFileError, UnusableFilesError) as error:
+        if checkpoint.token is not None or checkpoint.number in await checkpoint_numbers(store):
+            raise
+        raise Failure(
+            f"checkpoint {checkpoint.number} was deleted meanwhile, as `kraft backup --keep` does: delete the "
+            f"read-only topics that this restore has left, if any, and restore a later checkpoint\nkraft: {error}"
+        ) from None
 
 
 def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, PartitionFiles, PartitionCopy]]:
@@ -126,4 +168,4 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
             f"{count(len(problems), 'partition')} of checkpoint {checkpoint.number} can't be restored; "
             "--topics restores other topics, and --checkpoint another checkpoint"
         )
-        raise Failure(lines_text(heading, sorted(problems)))
+        raise UnusableFilesError(lines_text(heading, sorted(problems)))

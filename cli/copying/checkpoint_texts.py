@@ -4,14 +4,19 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
-from archive.checkpoints import Checkpoint
+from archive.checkpoints import Checkpoint, TopicCopy
+from archive.completeness import is_complete, lack_lines
 from cli.terminal.rendering import count
 
 NAMED_MAX: Final = 5
 
 
 def size_of(checkpoint: Checkpoint) -> int:
-    return sum(partition.size_bytes for topic in checkpoint.topics for partition in topic.partitions)
+    return sum(map(topic_size, checkpoint.topics))
+
+
+def topic_size(topic: TopicCopy) -> int:
+    return sum(partition.size_bytes for partition in topic.partitions)
 
 
 def time_text(time_ms: int) -> str:
@@ -29,6 +34,10 @@ def checkpoint_facts(checkpoint: Checkpoint) -> dict[str, Any]:
         "time": time_text(checkpoint.created_ms),
         "cluster_id": checkpoint.cluster_id,
         "is_whole": checkpoint.access is not None,
+        "pattern": checkpoint.pattern,
+        "is_complete": is_complete(checkpoint),
+        "lacks": lack_lines(checkpoint),
+        "has_earlier_groups": checkpoint.has_earlier_groups,
         "topics": [topic.name for topic in checkpoint.topics],
         "partitions_count": sum(len(topic.partitions) for topic in checkpoint.topics),
         "stale_partitions": stale_names(checkpoint),

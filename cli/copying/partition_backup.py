@@ -7,7 +7,7 @@ nothing after it: that may have been a tombstone for a key of the copy. So a man
 import asyncio
 from typing import Final
 
-from archive.checkpoints import PartitionCopy
+from archive.checkpoints import Gap, GapCause, PartitionCopy
 from archive.manifests import Manifest
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
@@ -19,6 +19,8 @@ from cli.terminal.failure import Failure
 
 SAVE_S: Final = 5.0
 """How often the progress is written to the store, for a backup that is cut short."""
+POLL_S: Final = 0.2
+"""How often to ask whether an open transaction has ended."""
 SETBACKS_MAX: Final = 5
 """How often a copy may have to begin again, or get nothing, before the backup gives the partition up."""
 
@@ -41,9 +43,28 @@ class PartitionBackup:
         self._is_continued = False
         """Whether the draft has records of an earlier backup."""
         self._setbacks = 0
+        self._wanted_offset = 0
+        """The high watermark of the first answer: a complete copy reaches it (R5)."""
+        self._open_producer_id: int | None = None
+        """Of the last answer; None before the first."""
 
-    async def run(self, reader: PartitionReader, progress: Progress) -> None:
-        """Copy up to the last stable offset of the first answer. Raises Failure and StoreError."""
+    @property
+    def gap(self) -> Gap | None:
+        """After a `run` without a failure, what an open transaction keeps out of the copy."""
+        if self._open_producer_id is None or self.copy.end_offset >= self._wanted_offset:
+            return None
+        return Gap(
+            partition=self._files.partition,
+            cause=GapCause.TRANSACTION,
+            end_offset=self._wanted_offset,
+            producer_id=self._open_producer_id,
+        )
+
+    async def run(self, reader: PartitionReader, progress: Progress, *, wait_until_s: float = 0.0) -> None:
+        """Copy up to the last stable offset of the first answer. Raises Failure and StoreError.
+
+        Until `wait_until_s` on the loop's clock, it also waits for open transactions and copies on, to close the `gap`.
+        """
         draft = await self._first_draft(progress)
         now_s = asyncio.get_running_loop().time
         goal: int | None = None
@@ -61,7 +82,11 @@ class PartitionBackup:
                     goal = min(found.last_stable_offset, found.last_stable_offset if goal is None else goal)
                     draft = await self._extend(draft, found, goal)
                     progress.add(found.stored.head.size_bytes)
+                    self._note_end(found)
                 del found  # before the next one arrives
+                if goal is not None and goal <= draft.end_offset < self._wanted_offset and now_s() < wait_until_s:
+                    goal = None
+                    await asyncio.sleep(POLL_S)
                 if not replaces_copy and now_s() - saved_s >= SAVE_S:
                     draft, saved_s = await self._save(draft), now_s()
         except (Failure, asyncio.CancelledError):
@@ -70,6 +95,12 @@ class PartitionBackup:
             raise
         if replaces_copy or (draft.start_offset, draft.end_offset) != (self.copy.start_offset, self.copy.end_offset):
             await self._save(draft)
+
+    def _note_end(self, answer: NextObject) -> None:
+        # A later high watermark is lower only after an unclean election, when the records above it are gone.
+        if self._open_producer_id is None or answer.high_watermark < self._wanted_offset:
+            self._wanted_offset = answer.high_watermark
+        self._open_producer_id = answer.open_producer_id
 
     async def _first_draft(self, progress: Progress) -> Manifest:
         files, copy = self._files, self.copy

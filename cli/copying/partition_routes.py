@@ -60,16 +60,23 @@ class PartitionRoutes:
                 return None
             raise
         stored, headers = decode_object(answer.body, place=f"the answer of {self._client.server}"), answer.headers
+        end_text = headers.get("High-Watermark")
         found = NextObject(
             stored,
             log_start_offset=int(headers["Log-Start-Offset"]),
             last_stable_offset=int(headers["Last-Stable-Offset"]),
             last_crc=int(headers["Last-Batch-Crc"]),
             is_cleaned=headers["Is-Cleaned"] == "true",
+            high_watermark=await asyncio.to_thread(self._ask_for_end) if end_text is None else int(end_text),
+            open_producer_id=int(headers.get("Open-Producer-Id", -1)),
         )
         if stored.head.end_offset < found.last_stable_offset:
             self._turn_to_leader(answer)
         return found
+
+    def _ask_for_end(self) -> int:
+        """The high watermark, which a node of release 0.2.0 does not send with an object."""
+        return int(self._client.get(f"{self._path}/offset")["latest_offset"])
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
         answer = await self._write(expected_offset, "", batches)

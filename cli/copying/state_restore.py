@@ -146,7 +146,7 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
         except RequestFailure as failure:
             if failure.status not in {400, 404, 409, 413}:
                 raise
-            problems.append(printable(f"{group_id}: {failure.message}"))
+            problems.append(printable(f"the offsets of group {group_id}: {failure.message}"))
 
     await in_threads(client, checkpoint.groups.items(), commit)
     return sorted(problems)

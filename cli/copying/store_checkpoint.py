@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
-from cli.copying.checkpoint_texts import names_text, time_text
+from cli.copying.checkpoint_texts import lines_text, names_text, time_text
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count, print_document, size
@@ -36,6 +36,8 @@ def back_up_to_store(client: HttpClient) -> None:
     )
     if others := written["other_topics"]:
         invocation.notice(f"It has no records of these topics, which lack remote.storage.enable: {names_text(others)}.")
+    if lacks := written.get("lacks"):  # a controller of release 0.2.0 sends only the two fields below
+        raise Failure(lines_text(f"checkpoint {written['number']} is incomplete", lacks))
     lacking = ["the latest offsets of the groups"] if written["has_stale_groups"] else []
     if stale := written["stale_partitions"]:
         lacking.append(f"the latest records of {names_text(stale)}")

@@ -75,6 +75,12 @@ def _parse_times(text: str, now_ms: int) -> Span:
     raise ValueError(f"@{text} is not a time: @1735689600000, @2025-01-01T00:00:00Z, @-1h, or a range such as @-1h:end")
 
 
+def parse_moment_ms(text: str, now_ms: int) -> int | None:
+    """Parse one time as `-o` takes it after `@`; None if the text is no time."""
+    point = _parse_time(text, now_ms)
+    return point.value if point is not None and point.kind == "timestamp" else None
+
+
 def _parse_time(text: str, now_ms: int) -> Point | None:
     if text in ("start", "end"):
         return Point(text)

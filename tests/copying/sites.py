@@ -1,5 +1,6 @@
 """A cluster of real nodes as the source or the target of a copy: write any history, and read what a client sees."""
 
+import asyncio
 import contextlib
 import time
 
@@ -19,6 +20,29 @@ async def running_site(folder, size=1, settings=(), http=None, **more):
     http = http or HttpSettings(unknown_topic_wait_s=0.05, leader_wait_s=1.0)
     async with RealCluster(folder, size, (*SETTINGS, *settings), http=http, **more) as cluster:
         yield Site(cluster)
+
+
+@contextlib.asynccontextmanager
+async def open_transaction(site, transactional_id, name="t"):
+    """A Kafka producer whose transaction has written one record to partition 0."""
+    from confluent_kafka import Producer  # noqa: PLC0415 - few tests need it
+
+    address = f"127.0.0.1:{site.cluster.nodes[0].clients.port}"
+    settings = {"bootstrap.servers": address, "transactional.id": transactional_id, "retry.backoff.ms": 10}
+    producer = Producer(settings | {"log_level": 0})
+
+    def begin():
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.list_topics(name, 60)
+        producer.produce(name, b"open", partition=0)
+        assert 0 == producer.flush(60)
+
+    try:
+        await asyncio.to_thread(begin)
+        yield producer
+    finally:
+        await asyncio.to_thread(producer.close)
 
 
 def records(*values, key=None, age_ms=0):

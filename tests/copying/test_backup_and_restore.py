@@ -29,6 +29,11 @@ async def write_history(site, chance, open_producers, partition):
         open_producers |= {producer_id} - {None}
 
 
+async def has_open_records(site):
+    ends = [(await site.read("t", partition))[1] for partition in range(2)]
+    return ends != [site.replica("t", partition).high_watermark for partition in range(2)]
+
+
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
 async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had_read(
     kraft, source, target, store_url, small_objects, seed
@@ -42,7 +47,7 @@ async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had
         await source.http(
             "POST", "/topics/t/partitions/1/records:trim", json={"before_offset": chance.randint(start, end)}
         )
-        await kraft(source, "backup", store_url)
+        await kraft(source, "backup", store_url, "--wait", 0, code=int(await has_open_records(source)))
         seen.append([await source.read("t", partition) for partition in range(3)])
     for number, expected in enumerate(seen, 1):
         await kraft(target, "restore", store_url, "--checkpoint", number, "--prefix", f"{number}-")
@@ -56,7 +61,6 @@ async def test_r5_a_group_goes_on_at_its_next_record_and_is_never_ahead_of_the_r
 ):
     await source.create("t")
     await source.fill(5)
-    await source.write(records(b"open", b"too"), producer_id=7)
     await source.commit("careful", 3, metadata="mine", leader_epoch=4)
     await source.commit("hasty", 7)
     await kraft(source, "backup", store_url)
@@ -219,7 +223,10 @@ async def test_a_group_with_members_is_named_before_any_change(kraft, source, fo
     await until(lambda: source.node.groups.group("g") is not None and source.node.groups.group("g").members)
     assert "groups have members" in (await kraft(source, "restore", folder, "--topics", "t", code=1)).err
     assert ["other"] == source.topic_names
-    assert "offsets of 1 group were not" in (await kraft(source, "restore", folder, "--topics", "t", "-y", code=1)).err
+    assert (
+        "not restored\nkraft: the offsets of group g:"
+        in (await kraft(source, "restore", folder, "--topics", "t", "-y", code=1)).err
+    )
     assert {} == source.node.image.topic("t").configs
 
 

@@ -219,9 +219,9 @@ async def test_a_partition_without_a_leader_keeps_its_last_copy_and_the_backup_s
             await site.fill(1, "t", partition)
         await site.cluster.leader(site.node.image.topic("t"), 1).leave()
         ended = await kraft(site, "backup", folder, "--timeout", 4, code=1)
-        assert "lacks the latest records of 1 partition\nkraft: t-1: " in ended.err
+        assert "checkpoint 2 is incomplete\nkraft: t-1 may lack records: it did not answer" in ended.err
         assert "behind in t-1" in (await kraft(None, "restore", folder, "--list")).out
-        assert "may lack records: t-1" in (await kraft(site, "restore", folder, "--prefix", "x")).err
+        assert "t-1 may lack records" in (await kraft(site, "restore", folder, "--prefix", "x")).err
         assert [3, 2, 3] == [(await site.read("xt", partition))[1] for partition in range(3)]
 
 
@@ -253,6 +253,14 @@ async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
         (("backup", folder, "--topics", "*"), 2, "no regular expression"),
         (("backup", folder, "--topics", "none"), 3, "whole name of no topic"),
         (("backup", folder / "in" / "nothing"), 5, "cannot make the folder"),
+        (("backup", folder, "--keep", "0"), 2, "at least 1"),
+        (("backup", folder, "--keep", "6m"), 2, "minutes or months"),
+        (("backup", folder, "--keep", "-3d"), 2, "no time with a unit"),
+        (("backup", folder, "--wait", "30"), 2, "no time with a unit"),
+        (("backup", "--keep", "3"), 2, "--keep needs a URL"),
+        (("backup", folder, "--dry-run"), 2, "what --keep would delete"),
+        (("backup", folder, "--check-age", "1d", "--keep", "3"), 2, "makes no backup"),
+        (("restore", folder, "--checkpoint", "yesterday"), 2, "neither a number nor a time"),
         (("restore", folder), 5, "does not exist"),
         (("restore", folder, "-c", "mirror.source=x"), 2, "expected KEY=VALUE"),
         (("restore", folder, "--list", "--dry-run"), 2, "neither"),

@@ -6,9 +6,11 @@ import sys
 
 import pytest
 
+from archive.checkpoints import checkpoint_numbers, read_checkpoint
 from archive.folder_store import FolderStore
+from broker.remote import completeness
 from cli.local.formation import check_local_settings
-from tests.copying.sites import records, running_site
+from tests.copying.sites import open_transaction, records, running_site
 from tests.remote.sites import TIERED, files_in, stored_site
 from tests.waiting import until
 
@@ -32,6 +34,54 @@ async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
         folder.rename(tmp_path / "elsewhere")
         assert "does not exist" in (await kraft(site, "backup", code=5)).err
         assert not folder.exists()
+
+
+async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the_groups_back(
+    site, folder, kraft, monkeypatch
+):
+    await site.create()
+    await site.fill(2)
+    await site.commit("g", 1)
+    await site.checkpoint()
+    async with open_transaction(site, "slow") as producer:
+        await site.fill(3)
+        await site.commit("g", 2)
+        with monkeypatch.context() as impatient:
+            impatient.setattr(completeness, "WAIT_MAX_S", 0.0)
+            ended = await kraft(site, "backup", code=1)
+        assert "t-0 lacks up to 4 records: transaction 'slow' was still open" in ended.err
+        assert (2, 1) == await end_and_offset(folder)
+        polls, poll = [], completeness.oldest_open_producer
+        monkeypatch.setattr(completeness, "oldest_open_producer", lambda log: (polls.append(log), poll(log))[1])
+        writing = asyncio.create_task(site.checkpoint())
+        await until(lambda: len(polls) > 1)
+        await asyncio.to_thread(producer.commit_transaction, 60)
+        assert [] == (await writing)["lacks"]
+    assert (7, 2) == await end_and_offset(folder)
+
+
+async def end_and_offset(folder):
+    """Of the only partition and group in the newest checkpoint."""
+    store = FolderStore(str(folder))
+    checkpoint = await read_checkpoint(store, (await checkpoint_numbers(store))[-1])
+    return checkpoint.topics[0].partitions[0].end_offset, checkpoint.groups["g"][0].offset
+
+
+async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_being_restored(site, folder, kraft):
+    await site.create()
+    await site.fill(2)
+    await site.checkpoint()
+    await site.configure(remote_log_copy_disable="true")
+    assert [] == (await site.checkpoint())["lacks"]
+    await site.fill(3)
+    await site.commit("g", 2)
+    await site.create("half", mirror_source="store:x")
+    assert [
+        "t-0 lacks up to 3 records: its topic has remote.log.copy.disable",
+        "half was being restored, so any part of it may be missing",
+    ] == (await site.checkpoint())["lacks"]
+    assert (2, 2) == await end_and_offset(folder)
+    assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x")).err
 
 
 async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_request(tmp_path, folder, monkeypatch):

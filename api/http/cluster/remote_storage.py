@@ -45,9 +45,11 @@ class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
     groups_count: int
     size_bytes: int
     stale_partitions: list[str]
-    """Those that did not answer: the checkpoint has what they had stored before."""
+    """Those that the checkpoint has only in part."""
     has_stale_groups: bool
-    """A coordinator did not answer, so the groups' offsets are those of the checkpoint before."""
+    """The groups' offsets are those of an earlier checkpoint: records are lacking, or a coordinator did not answer."""
+    lacks: list[str]
+    """What the checkpoint lacks and why, in sentences; empty if it is complete."""
 
 
 class NewestCheckpoint(Struct, forbid_unknown_fields=True):

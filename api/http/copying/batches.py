@@ -11,13 +11,13 @@ from msgspec import Meta
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import OTHER_HISTORY, TOPIC_NOT_FOUND, ApiError, bad_request
+from api.http.protocol.errors import OTHER_HISTORY, RETRIABLE, TOPIC_NOT_FOUND, ApiError, StaleRouteError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE, content_type, media_type_error
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.reads.leader_reads import LAST_STABLE_OFFSET, LOG_START_OFFSET
+from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.forwarding import GRACE_S, RelayedRequest
@@ -38,9 +38,12 @@ OBJECT_BYTES: Final = 8 << 20
 """Half of what the format allows: the node holds an object up to three times, and a backup asks for four at once."""
 LAST_BATCH_CRC: Final = "Last-Batch-Crc"
 IS_CLEANED: Final = "Is-Cleaned"
+OPEN_PRODUCER_ID: Final = "Open-Producer-Id"
 _ABOUT_OBJECT: Final = {
     LOG_START_OFFSET: "The first offset of the partition.",
     LAST_STABLE_OFFSET: "The end of what could be read.",
+    HIGH_WATERMARK: "The end of what can be read once all open transactions have ended.",
+    OPEN_PRODUCER_ID: "The producer of the oldest open transaction; -1 without one.",
     LAST_BATCH_CRC: "The CRC of the object's last batch; -1 without one.",
     IS_CLEANED: "`true` if compaction has removed a record from the object's offsets, else `false`.",
 }
@@ -101,7 +104,9 @@ async def get_batches(request: web.Request) -> web.Response:
         answer = await context.forwarder.get(
             leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
         )
-        return answer.body, {name: answer.headers[name] for name in _ABOUT_OBJECT} | leader_headers(context, leader)
+        # A leader of release 0.2.0 does not send all of them.
+        headers = {name: answer.headers[name] for name in _ABOUT_OBJECT if name in answer.headers}
+        return answer.body, headers | leader_headers(context, leader)
 
     data, headers = await at_leader(target, locally=locally, remotely=remotely, wait_s=WAIT_S)
     request_bytes().reserve_answer(len(data))
@@ -112,6 +117,8 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     from broker.copying.next_object import LastBatch, read_next_object  # noqa: PLC0415 - see the package
 
     await wait_for_leader_syncs([replica], context.node.purgatory)
+    if replica.is_cut_off:  # its successor may have later records, and the backup would take itself for complete
+        raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: try again")
     last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
     max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)
     held = request_bytes().separate()
@@ -126,6 +133,8 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     return bytes(found.stored.data), {
         LOG_START_OFFSET: str(found.log_start_offset),
         LAST_STABLE_OFFSET: str(found.last_stable_offset),
+        HIGH_WATERMARK: str(found.high_watermark),
+        OPEN_PRODUCER_ID: str(found.open_producer_id),
         LAST_BATCH_CRC: str(found.last_crc),
         IS_CLEANED: "true" if found.is_cleaned else "false",
     }

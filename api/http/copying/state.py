@@ -48,7 +48,7 @@ async def get_topics_state(request: web.Request) -> web.Response:
 
 
 async def _read_state(request: web.Request) -> Checkpoint:
-    from broker.copying.cluster_state import cluster_state  # noqa: PLC0415 - see the package
+    from broker.copying.cluster_state import cluster_state, offsets_in  # noqa: PLC0415 - see the package
 
     context = context_of(request)
     check_cluster(context, request)
@@ -56,11 +56,13 @@ async def _read_state(request: web.Request) -> Checkpoint:
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
     try:
         await context.admin(AlterAclsRequest())  # changes nothing, and returns when this node's image is current
-        image = node.image
-        offsets = await collect_all_offsets(image, node.calls)
+        before = node.image
+        offsets = await collect_all_offsets(before, node.calls)
+        await context.admin(AlterAclsRequest())  # a group may have written its results to a topic that is newer (R5)
     except (RefusedError, OutcomeUnknownError) as error:
         raise ApiError(503, RETRIABLE, error.message) from None
-    control = node.authorizer.control
+    image, control = node.image, node.authorizer.control
+    offsets = await offsets_in(image, offsets, before.topic_ids)
     return await cluster_state(image, offsets, topic_defaults=node.topic_defaults, control=control, now_ms=now_ms())
 
 

@@ -1,0 +1,123 @@
+"""Finds out what a checkpoint in the cluster's store must have to be complete, and records what it lacks (R5).
+
+After the groups' offsets are read, each leader notes its high watermarks and waits until the transactions below them
+have ended. Only then are the tails uploaded. The controller compares what is stored with those high watermarks.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from archive.checkpoints import Gap, GapCause, PartitionCopy
+from broker.calls.messages import BrokerCall
+from broker.copying.next_object import oldest_open_producer
+from broker.errors import OutcomeUnknownError
+from broker.remote.context import Key, RemoteContext
+from broker.steps import Pace
+from wire.errors import RefusedError
+
+WAIT_MIN_S: Final = 5.0
+WAIT_MAX_S: Final = 20.0
+"""A checkpoint waits for open transactions for one interval between checkpoints, but within these two limits."""
+POLL_S: Final = 0.05
+CALL_GRACE_S: Final = 10.0
+
+
+class PartitionEnd(Struct, frozen=True, array_like=True, gc=False):
+    topic_id: UUID
+    partition: int
+    log_start_offset: int
+    high_watermark: int
+    open_producer_id: int | None
+    """Of a transaction below the high watermark that has outlasted the wait; -1 if only its marker is uncommitted."""
+
+
+class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
+    """From metadata version 5 on; see `await_stable_offsets`."""
+
+    wait_s: float
+
+
+async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets) -> list[PartitionEnd]:
+    """Note the high watermarks of the stored partitions that this broker leads, and wait until they are stable."""
+    deadline_s, pace = context.now_s + call.wait_s, Pace()
+    await context.reconciler.wait_until_idle()
+    waiting = [replica for replica in context.reconciler.replicas.values() if replica.log.config.remote_storage_enable]
+    ends: dict[Key, PartitionEnd] = {}
+    while True:
+        unstable = []
+        for replica in waiting:
+            await pace.pause_if_due()
+            if not replica.is_leader or replica.is_cut_off or replica.log.is_closed:
+                continue
+            try:
+                noted = ends.get(replica.key)
+                end_offset = replica.latest_offset(committed_only=False) if noted is None else noted.high_watermark
+                is_open = replica.latest_offset(committed_only=True) < end_offset
+                producer_id = oldest_open_producer(replica) if is_open else None
+            except RefusedError:
+                if not replica.knows_high_watermark:  # a new leader learns it from its followers' next fetches
+                    unstable.append(replica)
+                continue
+            ends[replica.key] = PartitionEnd(*replica.key, replica.log.log_start_offset, end_offset, producer_id)
+            if is_open and not replica.log.config.remote_log_copy_disable:
+                unstable.append(replica)
+        if not (waiting := unstable) or context.now_s >= deadline_s:
+            return list(ends.values())
+        await asyncio.sleep(POLL_S)
+
+
+async def collect_ends(context: RemoteContext, wait_s: float) -> dict[Key, PartitionEnd]:
+    """Ask all brokers. The partitions of a broker that does not answer are left out."""
+
+    async def ask(broker_id: int) -> list[PartitionEnd]:
+        with suppress(RefusedError, OutcomeUnknownError):
+            return await calls.call(broker_id, AwaitStableOffsets(wait_s), timeout_s=wait_s + CALL_GRACE_S)
+        return []
+
+    calls, brokers = context.coordinators.calls, context.image.brokers.values()
+    answers = await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
+    return {(end.topic_id, end.partition): end for ends in answers for end in ends}
+
+
+async def transactional_ids(context: RemoteContext, ends: Mapping[Key, PartitionEnd]) -> dict[int, str]:
+    """The names of the transactions that have outlasted the wait, by producer id, as far as coordinators answer."""
+    producer_ids = {end.open_producer_id for end in ends.values() if end.open_producer_id is not None}
+    if not producer_ids:
+        return {}
+    findings = await context.coordinators.directory.unfinished_of(producer_ids)
+    return {transaction.producer.producer_id: transaction.transactional_id for transaction, _ in findings.entries}
+
+
+class Tails(Struct, frozen=True):
+    """What the leaders have answered for one checkpoint."""
+
+    stored: set[Key] = set()
+    """The partitions whose stable records are in the store, and those that are not copied."""
+    ends: Mapping[Key, PartitionEnd] | None = None
+    """None before metadata version 5, when older brokers can't be asked."""
+    transactional_ids: Mapping[int, str] = {}
+
+    def gap_of(self, key: Key, copy: PartitionCopy, *, is_copied: bool) -> Gap | None:
+        """Why the partition's copy is not complete; None if it is."""
+        end = None if self.ends is None else self.ends.get(key)
+        if end is None:
+            if is_copied and self.ends is None and key in self.stored:
+                return None
+            return Gap(partition=key[1], cause=GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED)
+        if key in self.stored and max(copy.end_offset, end.log_start_offset) >= end.high_watermark:
+            return None
+        if not is_copied or key not in self.stored or end.open_producer_id is None:
+            cause = GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED
+            return Gap(partition=key[1], cause=cause, end_offset=end.high_watermark)
+        return Gap(
+            partition=key[1],
+            cause=GapCause.TRANSACTION,
+            end_offset=end.high_watermark,
+            producer_id=end.open_producer_id,
+            transactional_id=self.transactional_ids.get(end.open_producer_id),
+        )

@@ -1,0 +1,160 @@
+"""Looks at all checkpoints of a backup: lists them, finds topics that only earlier ones have, and checks their age."""
+
+import asyncio
+import re
+import shlex
+import time
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, Final
+from uuid import UUID
+
+from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, read_checkpoint
+from archive.completeness import is_complete, is_half_restored
+from archive.store import DamagedFileError, MissingFileError, NewerFormatError, Store, StoreError
+from broker.steps import runs
+from cli.copying.backup_run import covers
+from cli.copying.checkpoint_choice import existing_numbers
+from cli.copying.checkpoint_texts import NAMED_MAX, checkpoint_facts, names_text, time_text, topic_size
+from cli.copying.cluster_state import select_topics
+from cli.copying.workers import WORKERS
+from cli.terminal.failure import Failure
+from cli.terminal.rendering import Column, count, duration, size
+
+COLUMNS: Final = (
+    Column("CHECKPOINT", "checkpoint"),
+    Column("TIME", "time"),
+    Column("TOPICS", lambda row: len(row["topics"]) if "topics" in row else None, spare=1),
+    Column("PARTITIONS", "partitions_count", spare=2),
+    Column("GROUPS", "groups_count", spare=2),
+    Column("SIZE", lambda row: size(row["size_bytes"]) if "size_bytes" in row else None),
+    Column("COMPLETE", lambda row: "yes" if row.get("is_complete") else "no"),
+    Column("CLUSTER", "cluster_id", wide=True),
+    Column("NOTE", "note"),
+)
+
+
+async def read_checkpoints(store: Store, numbers: Sequence[int]) -> AsyncIterator[tuple[int, Checkpoint | StoreError]]:
+    """Each checkpoint with its number, or why it can't be used. One that `--keep` has just deleted is left out."""
+
+    async def read(number: int) -> Checkpoint | StoreError:
+        try:
+            return await read_checkpoint(store, number)
+        except StoreError as error:
+            return error
+
+    for some in runs(numbers, WORKERS):
+        for number, outcome in zip(some, await asyncio.gather(*map(read, some)), strict=True):
+            if isinstance(outcome, Checkpoint | DamagedFileError | NewerFormatError):
+                yield number, outcome
+            elif not isinstance(outcome, MissingFileError):
+                raise outcome
+
+
+async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> list[dict[str, Any]]:
+    """A row for each checkpoint. With a pattern, only about the matching topics, and only while there are any."""
+    rows: list[dict[str, Any]] = []
+    changes = _TopicChanges()
+    async for number, whole in read_checkpoints(store, await existing_numbers(store)):
+        if isinstance(whole, StoreError):
+            rows.append({"checkpoint": number, "is_complete": False, "note": str(whole)})
+            continue
+        selected = select_topics(whole, pattern)
+        new_names, gone_names = changes.add(whole, selected.topics)
+        facts = checkpoint_facts(selected) | {
+            "is_whole": whole.access is not None,
+            "new_topics": new_names,
+            "gone_topics": gone_names,
+        }
+        if pattern is None or selected.topics:
+            rows.append(facts | {"note": _note(facts)})
+    return rows
+
+
+class _TopicChanges:
+    """Follows which topics come and go. A checkpoint of some topics says nothing about the others."""
+
+    def __init__(self) -> None:
+        self._names = dict[UUID, str]()
+        self._patterns: set[str] = set()
+        """What the earlier checkpoints have looked for."""
+
+    def add(self, checkpoint: Checkpoint, topics: Sequence[TopicCopy]) -> tuple[list[str], list[str]]:
+        """Take the next checkpoint; returns the names of its new topics, and of those that are gone."""
+        pattern = ".*" if checkpoint.access is not None else checkpoint.pattern
+        present = {topic.topic_id: topic.name for topic in topics}
+        new_names = [
+            name
+            for topic_id, name in present.items()
+            if topic_id not in self._names and any(re.fullmatch(earlier, name) for earlier in self._patterns)
+        ]
+        gone_names = []
+        if pattern is not None:
+            self._patterns.add(pattern)
+            gone_ids = [key for key, name in self._names.items() if key not in present and re.fullmatch(pattern, name)]
+            gone_names = [self._names.pop(topic_id) for topic_id in gone_ids]
+        self._names |= present
+        return sorted(new_names), sorted(gone_names)
+
+
+def _note(facts: dict[str, Any]) -> str | None:
+    notes = [] if facts["is_whole"] else [f"only {facts['pattern']}" if facts["pattern"] else "some topics"]
+    for label, key in [("behind in", "stale_partitions"), ("gone:", "gone_topics"), ("new:", "new_topics")]:
+        if facts[key]:
+            notes.append(f"{label} {names_text(facts[key])}")
+    if facts["has_earlier_groups"]:
+        notes.append("earlier offsets of groups")
+    return "; ".join(notes) or None
+
+
+async def passed_over_lines(
+    store: Store, chosen: Checkpoint, pattern: re.Pattern[str] | None, prefix: str
+) -> list[str]:
+    """Name the matching topics that only earlier checkpoints have, each with the command that restores it.
+
+    Topics are compared by id: a producer may have created a deleted topic again, without its records.
+    """
+    known_ids, chosen_names = {topic.topic_id for topic in chosen.topics}, {topic.name for topic in chosen.topics}
+    earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < chosen.number]
+    lines = []
+    async for number, checkpoint in read_checkpoints(store, earlier):
+        for topic in () if isinstance(checkpoint, StoreError) else select_topics(checkpoint, pattern).topics:
+            if topic.topic_id in known_ids or is_half_restored(topic) or not topic.has_records:
+                continue
+            known_ids.add(topic.topic_id)
+            words = ["kraft", "restore", store.url, "--checkpoint", str(number), "--topics", exact_pattern(topic.name)]
+            what = f"topic {topic.name} ({size(topic_size(topic))}), which checkpoint {chosen.number} lacks"
+            if topic.name in chosen_names:
+                words.append(f"--prefix={prefix}{number}-")
+                what = f"an earlier topic named {topic.name} ({size(topic_size(topic))}), which was deleted"
+            elif prefix:
+                words.append(f"--prefix={prefix}")
+            lines.append(f"Checkpoint {number} has {what}: `{shlex.join(words)}` restores it.")
+    if len(lines) > NAMED_MAX:
+        more = count(len(lines) - NAMED_MAX, "more such topic")
+        lines[NAMED_MAX:] = [f"Earlier checkpoints have {more}: `kraft restore {shlex.quote(store.url)} --list`."]
+    return lines
+
+
+def exact_pattern(topic_name: str) -> str:
+    """The value of `--topics` for this topic alone. Only the dot has a meaning in both."""
+    return topic_name.replace(".", r"\.")
+
+
+async def check_age(store: Store, pattern: re.Pattern[str] | None, age_ms_max: int) -> tuple[Checkpoint, int]:
+    """The newest complete checkpoint of the whole cluster or this pattern, and its age; raises Failure if too old."""
+    wanted = None if pattern is None else pattern.pattern
+    advice = f"`kraft restore {shlex.quote(store.url)} --list` shows all"
+    async for number, whole in read_checkpoints(store, (await existing_numbers(store))[::-1]):
+        if isinstance(whole, StoreError) or not covers(whole, wanted):
+            continue
+        checkpoint = select_topics(whole, pattern)
+        if checkpoint.topics or pattern is None:
+            if not is_complete(checkpoint):
+                continue
+            age_ms = max(0, time.time_ns() // 1_000_000 - checkpoint.created_ms)
+            if age_ms <= age_ms_max:
+                return checkpoint, age_ms
+            when = f"{duration(age_ms)} old ({time_text(checkpoint.created_ms)})"
+            raise Failure(f"checkpoint {number}, the newest complete one, is {when}; {advice}")
+    scope = "the whole cluster" if wanted is None else f"--topics {wanted}"
+    raise Failure(f"there is no complete checkpoint of {scope}; {advice}")

@@ -1,0 +1,198 @@
+"""`kraft backup --keep`: after a complete checkpoint, deletes older ones and every file that no checkpoint needs.
+
+Invariant (R6): every checkpoint that exists has all its files, whenever this is interrupted and whatever other backups
+do meanwhile. It needs no lock, which a killed command would leave behind:
+
+- Checkpoints are deleted before files. Files that an interrupted run leaves are unneeded in the next run too.
+- Only files that were listed before the new checkpoint was written are deleted. A backup that had begun by then can't
+  write its checkpoint any more, and the files of a later backup are not in the list.
+- A later backup may continue the copies of an old checkpoint; `backup_run.publish` explains why that is noticed.
+"""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from archive.checkpoints import Checkpoint, checkpoint_key, checkpoint_numbers
+from archive.completeness import is_complete
+from archive.manifests import Entry, entries_from
+from archive.names import TOPICS_PREFIX, FileKind, parse_key, partition_prefix
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError, Store, StoreError, cut_file, missing_file
+from broker.steps import runs
+from cli.copying.backup_run import WRITER
+from cli.copying.checkpoint_history import read_checkpoints
+from cli.copying.workers import run_jobs
+from cli.terminal.failure import Failure
+
+DELETED_AT_ONCE: Final = 1_000
+
+Key = tuple[UUID, int]
+Copies = defaultdict[Key, set[tuple[str, int]]]
+"""For each partition, the names of its manifests in some checkpoints, each with the offset from which it counts."""
+
+
+class Keep(NamedTuple):
+    """What `--keep` says: either a number of complete checkpoints, or an age."""
+
+    complete_count: int | None = None
+    age_ms: int | None = None
+
+
+class LostTopic(NamedTuple):
+    """A deleted topic that no remaining checkpoint has."""
+
+    name: str
+    last_number: int
+    """Of the last checkpoint that had it."""
+
+
+@dataclass
+class Deletion:
+    """What was deleted, or would be."""
+
+    checkpoints: list[int] = field(default_factory=list)
+    lost_topics: list[LostTopic] = field(default_factory=list)
+    files_count: int = 0
+    size_bytes: int = 0
+    failure: str | None = None
+    """Why the rest was not deleted."""
+
+
+async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletion:
+    """The checkpoints that `newest`, which is complete, makes unnecessary. Raises StoreError.
+
+    Only complete checkpoints with the same `--topics` count towards a number, so neither a week of failures nor
+    frequent backups of a few topics push good ones out. Age is measured by the cluster's clock alone.
+    """
+    deletion, complete_count = Deletion(), 1
+    kept_ids = {topic.topic_id for topic in newest.topics}
+    expired_topics: dict[UUID, LostTopic] = {}
+    earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < newest.number]
+    async for number, older in read_checkpoints(store, earlier):
+        if isinstance(older, StoreError):
+            raise _unreadable(older)
+        is_alike = older.pattern == newest.pattern and (older.access is None) == (newest.access is None)
+        if keep.age_ms is not None:
+            has_expired = older.created_ms < newest.created_ms - keep.age_ms
+        else:
+            has_expired = complete_count >= (keep.complete_count or 1)
+        if has_expired and (is_alike or newest.access is not None) and older.cluster_id == newest.cluster_id:
+            deletion.checkpoints.insert(0, number)
+            for topic in older.topics:
+                expired_topics.setdefault(topic.topic_id, LostTopic(topic.name, number))
+        else:
+            complete_count += is_alike and is_complete(older)
+            kept_ids.update(topic.topic_id for topic in older.topics)
+    deletion.lost_topics = [topic for topic_id, topic in expired_topics.items() if topic_id not in kept_ids]
+    return deletion
+
+
+def _unreadable(error: StoreError) -> StoreError:
+    return StoreError(f"{error}; it is not known which files that checkpoint needs, until you move it away")
+
+
+class Pruning:
+    """Call `list_files` just before the new checkpoint is written, and `delete` after that."""
+
+    def __init__(self, store: Store, keep: Keep) -> None:
+        self._store = store
+        self._keep = keep
+        self._sizes: dict[str, int] = {}
+        self._done = Deletion()
+
+    async def list_files(self) -> None:
+        try:
+            self._sizes = await self._store.sizes(TOPICS_PREFIX)
+        except StoreError as error:
+            self._done.failure = str(error)
+
+    async def delete(self, newest: Checkpoint) -> Deletion:
+        """A store that fails or refuses is named in the result. Raises Failure if `newest` itself lacks a file."""
+        try:
+            if self._done.failure is None:
+                unneeded = self._sizes.keys() - await self._checked_files_of(newest)
+                plan = await plan_deletion(self._store, newest, self._keep)
+                for number in plan.checkpoints:  # oldest first, since a bucket's lock ends with the age of a file
+                    await self._store.delete([checkpoint_key(number)])
+                    self._done.checkpoints.append(number)
+                    self._done.lost_topics += [topic for topic in plan.lost_topics if topic.last_number == number]
+                await self._delete_files(await self._without_needed(unneeded))
+        except StoreError as error:
+            self._done.failure = str(error)
+        return self._done
+
+    async def _checked_files_of(self, newest: Checkpoint) -> set[str]:
+        """The keys of the new checkpoint's files. It is about to replace the older ones, so all must be there."""
+        copies: Copies = defaultdict(set)
+        _note_copies(newest, copies)
+        needed: set[str] = set()
+
+        async def check(key: Key) -> None:
+            for file_key, size_bytes in (await self._files_of(key, copies[key])).items():
+                if file_key not in self._sizes:
+                    raise missing_file(self._store, file_key)
+                if self._sizes[file_key] < size_bytes:
+                    raise cut_file(self._store, file_key, size_bytes)
+                needed.add(file_key)
+
+        try:
+            await run_jobs(list(copies), check)
+        except (DamagedFileError, MissingFileError) as error:
+            message = f"checkpoint {newest.number} can't be restored, so nothing was deleted: {error}; back up again"
+            raise Failure(message) from None
+        return needed
+
+    async def _without_needed(self, keys: set[str]) -> set[str]:
+        """Those of the keys that a backup wrote, and that none of the checkpoints which exist now needs."""
+        copies: Copies = defaultdict(set)
+        async for _, checkpoint in read_checkpoints(self._store, await checkpoint_numbers(self._store)):
+            if isinstance(checkpoint, StoreError):
+                raise _unreadable(checkpoint)
+            _note_copies(checkpoint, copies)
+        keys = keys - {partition_prefix(*key) + name for key, named in copies.items() for name, _ in named}
+        parsed = {text: file for text in keys if (file := parse_key(text)) and file.writer_id == WRITER.writer_id}
+        unneeded = set(parsed)
+
+        async def spare(key: Key) -> None:
+            try:
+                needed = await self._files_of(key, copies[key])
+            except (DamagedFileError, MissingFileError):
+                # Any file of the partition may belong to that manifest. They go when its checkpoint has expired.
+                unneeded.difference_update(text for text, file in parsed.items() if file[:2] == key)
+            else:
+                unneeded.difference_update(needed)
+
+        # A partition that only grows loses nothing but manifests, and for those none of its files has to be read.
+        await run_jobs({file[:2] for file in parsed.values() if file.kind is not FileKind.MANIFEST}, spare)
+        return unneeded
+
+    async def _files_of(self, key: Key, copies: set[tuple[str, int]]) -> dict[str, int]:
+        """The keys of the files of a partition's copies, each with the least size that it must have."""
+        files = PartitionFiles(self._store, *key)
+        sizes: dict[str, int] = {}
+        pages: dict[Entry, tuple[Entry, ...]] = {}
+        for name, start_offset in copies:
+            manifest = await files.read_manifest(name)
+            sizes[name], objects = 0, list(entries_from(manifest.objects, start_offset))
+            for page in entries_from(manifest.pages, start_offset):
+                if page not in pages:
+                    pages[page] = await files.read_page(page)
+                sizes[page.name] = 0
+                objects += entries_from(pages[page], start_offset)
+            sizes |= {entry.name: entry.head_bytes + entry.size_bytes for entry in objects}
+        return {files.prefix + name: size_bytes for name, size_bytes in sizes.items()}
+
+    async def _delete_files(self, keys: set[str]) -> None:
+        for some in runs(sorted(keys), DELETED_AT_ONCE):
+            await self._store.delete(some)
+            self._done.files_count += len(some)
+            self._done.size_bytes += sum(self._sizes[key] for key in some)
+
+
+def _note_copies(checkpoint: Checkpoint, copies: Copies) -> None:
+    for topic in checkpoint.topics:
+        for index, copy in enumerate(topic.partitions):
+            if copy.manifest is not None:
+                copies[topic.topic_id, index].add((copy.manifest, copy.start_offset))
