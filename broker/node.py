@@ -54,6 +54,7 @@ from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
+from broker.replication.unserved_clients import UnservedClients
 from broker.traffic_history import TrafficHistory
 from kraft.background.tasks import Tasks
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
@@ -112,6 +113,7 @@ class Node:
         self.authorizer = self._new_authorizer()
         self.quota_usage = QuotaUsage(config.quotas, self.clock)
         self.counts = BrokerCounts()
+        self.unserved = UnservedClients()
         self.traffic = TrafficHistory(self.counts, self.clock, existing_topics=lambda: self.image.topic_ids)
         self.passwords = Passwords(lambda: self.image.access, threads=machine.threads)
         self.tokens = tokens_for(
@@ -394,6 +396,7 @@ class Node:
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             on_set_aside=self._directories.on_set_aside,
             store=self.remote,
+            unserved=self.unserved,
             counts=self.counts,
         )
 

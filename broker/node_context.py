@@ -18,6 +18,7 @@ from broker.configuration.node_config import NodeConfig
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
 from broker.replication.replica import Replica
+from broker.replication.unserved_clients import UnservedClients
 from kraft.background.tasks import Tasks
 from kraft.quorum import MetadataQuorum
 from metadata.answers import AdminAnswer
@@ -38,6 +39,7 @@ class NodeContext(Protocol):
     purgatory: AsyncPurgatory
     quorum: MetadataQuorum
     counts: BrokerCounts
+    unserved: UnservedClients
     replication_tls: ssl.SSLContext | None
     """The TLS of connections to other brokers, which is set when the node starts. None means no TLS."""
 

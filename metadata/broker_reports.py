@@ -109,6 +109,15 @@ QUEUES_NAMED_MAX: Final = 20
 QueueTroubles = Annotated[tuple[QueueTrouble, ...], Meta(max_length=QUEUES_NAMED_MAX)]
 
 
+class Unserved(Struct, frozen=True, kw_only=True):
+    """Why clients of a broker have waited for over a minute (H2)."""
+
+    broker_id: bounds.BrokerIdField
+    reason: bounds.MessageField
+    count: bounds.CountField = 1
+    """How many partitions or coordinators fail their clients; `reason` is that of the first."""
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -126,6 +135,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     queues: QueueTroubles | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
+    unserved: Unserved | UnsetType = UNSET
     disk_percent: bounds.CountField | UnsetType = UNSET
     """How much of its fullest disk is used; left out before metadata version 4."""
 
@@ -149,6 +159,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
+    unserved: Annotated[tuple[Unserved, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -202,6 +213,7 @@ def troubles_of(
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,
+        unserved=tuple(part for by in sorted(reports) if (part := reports[by].unserved))[:NAMED_MAX] or UNSET,
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
         full_disks=tuple(disk for by in sorted(reports) for disk in full_disks_of(reports[by]))[:NAMED_MAX] or UNSET,
     )

@@ -122,9 +122,14 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             await self._node.admin(self._topic, timeout_s=CREATE_TIMEOUT_S)
         except RefusedError as refused:
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise _not_available_error(f"{self._topic.name} cannot be made yet: {refused.message}") from refused
+                raise self._creation_error(f"cannot be made yet: {refused.message}") from refused
         except OutcomeUnknownError as unknown:
-            raise _not_available_error(f"{self._topic.name} is being made: {unknown.message}") from unknown
+            raise self._creation_error(f"is being made: {unknown.message}") from unknown
+
+    def _creation_error(self, state: str) -> RefusedError:
+        reason = f"{self._topic.name} {state}"
+        self._node.unserved.on_refusal(self._topic.name, reason, now_ms=self._node.clock.monotonic_ms())
+        return _not_available_error(reason)
 
     def shard(self, key: str) -> ShardType:
         """The shard that coordinates the key. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
@@ -141,11 +146,14 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         if shard is not None and shard.leads:
             if shard.is_loaded:
                 return shard
-            raise _loading_error()
-        self._check_soon({partition})
-        if self._leads_by_image(partition):
-            raise _loading_error()
-        raise not_coordinator()
+        else:
+            self._check_soon({partition})
+            if not self._leads_by_image(partition):
+                raise not_coordinator()
+        name = f"{self._topic.name}-{partition}"
+        reason = f"the coordinator of {name} has not read its log: it needs min.insync.replicas replicas, and its disk"
+        self._node.unserved.on_refusal(name, reason, now_ms=self._node.clock.monotonic_ms())
+        raise _loading_error()
 
     def shards(self) -> list[ShardType]:
         """All shards of this broker; raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) while any is loading."""

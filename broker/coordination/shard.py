@@ -300,6 +300,7 @@ class Shard(ABC, Generic[Core]):
             if completion is Outcome.REACHED:
                 self._advance()
             elif completion is Outcome.EXPIRED:
+                self.replica.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
                 self._wait(appended, LATE_WAIT_MS)
                 appended.write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now())
             else:

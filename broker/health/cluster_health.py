@@ -21,6 +21,7 @@ from broker.health.trouble_reasons import (
     set_aside_notices,
     store_reasons,
     trouble_reasons,
+    unserved_reasons,
 )
 from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
@@ -90,6 +91,7 @@ def health_of(
         *found.reasons(),
         *store_reasons(stores),
         *disk_reasons,
+        *unserved_reasons(troubles, view),
     ]
     if view.standstill is not None:
         reasons = [view.standstill, *disk_reasons]  # all else follows from it, and its advice would mislead

@@ -14,6 +14,7 @@ from broker.health.readiness import has_committed_directory
 from broker.health.trouble_reasons import NodeView
 from broker.node_context import NodeContext
 from metadata.answers import HeartbeatAnswer
+from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import (
     NAMED_MAX,
     NO_TROUBLES,
@@ -23,6 +24,7 @@ from metadata.broker_reports import (
     QueueTrouble,
     SetAsideRecords,
     StoreReport,
+    Unserved,
 )
 from metadata.deciding.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION
@@ -81,6 +83,7 @@ class Condition:
             disk_percent=self._disk_percent() if reports_disks else UNSET,
             set_aside=self._set_aside(),
             store=self._store() or UNSET,
+            unserved=self._unserved() or UNSET,
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
@@ -103,6 +106,7 @@ class Condition:
             full_disks=self._full_disks(),
             set_aside=self._set_aside(),
             store=self._store(),
+            unserved=self._unserved(),
             standstill=self.standstill(),
         )
 
@@ -111,6 +115,12 @@ class Condition:
         if self._troubles.ahead and self._session.is_live(self._clock.monotonic_ms()):
             return hold_reason(self._troubles.ahead)
         return self._refusal()
+
+    def _unserved(self) -> Unserved | None:
+        reasons = self._node.unserved.reasons(self._clock.monotonic_ms())
+        if not reasons:
+            return None
+        return Unserved(broker_id=self._broker_id, reason=reasons[0][:MAX_MESSAGE_CHARACTERS], count=len(reasons))
 
     def _peers(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
         """The peers that have been connected for at least `LASTING_MS`, and those that have not been for as long.

@@ -14,6 +14,7 @@ from metadata.broker_reports import (
     HangingCause,
     SetAsideRecords,
     StoreReport,
+    Unserved,
     full_disks_of,
 )
 
@@ -36,6 +37,8 @@ class NodeView:
     """The node's own too."""
     store: StoreReport | None = None
     """The node's own; None while no topic is stored."""
+    unserved: Unserved | None = None
+    """Why the node's own clients have waited for over a minute."""
     standstill: str | None = None
     """Why the node serves nothing until an operator acts."""
     refused_links: Collection[str] = ()
@@ -120,6 +123,14 @@ def store_reasons(reports: Iterable[StoreReport]) -> Iterator[str]:
             nodes.setdefault(trouble, []).append(str(report.broker_id))
     for trouble, node_ids in nodes.items():
         yield f"the store, for {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
+
+
+def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
+    """One reason for each node that has failed its clients for a minute (H2)."""
+    others = [report for report in troubles.unserved or () if report.broker_id != view.node_id]
+    for report in sorted([*others, *([view.unserved] if view.unserved else [])], key=lambda report: report.broker_id):
+        more = f" (and {report.count - 1:,} more like it)" if report.count > 1 else ""
+        yield f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}"
 
 
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[str]:

@@ -93,8 +93,8 @@ class Replica(ReplicaRole):
                 raise read_only_error(log.topic_name)
             if leader.electable_replicas or needs_all or self._holds_writes:  # else there is nothing to refuse
                 check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
-        except RefusedError:
-            self._note_refused(buffer)
+        except RefusedError as refused:
+            self._note_refused(buffer, refused)
             raise
         now_ms = self._context.clock.wall_ms()
         batches, fault = checked or check_append(buffer, log.config, now_ms=now_ms)
@@ -111,14 +111,16 @@ class Replica(ReplicaRole):
             appended = log.append(buffer, batches, leader_epoch=leader.leader_epoch, now_ms=now_ms)
         except RefusedError as refused:
             if refused.code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS):  # producers retry these
-                self._note_refused(buffer)
+                self._note_refused(buffer, refused)
             raise self._context.as_client_error(refused, self.name) from None
         except OSError as error:
             raise self._disk_failure(error) from error
         return self._announce(appended)
 
-    def _note_refused(self, buffer: bytearray | memoryview) -> None:
+    def _note_refused(self, buffer: bytearray | memoryview, refused: RefusedError) -> None:
         """Remember a refused batch, so that its producer's next batches in flight cannot overtake its retry (S1)."""
+        if self.is_leader and not isinstance(refused, MirrorStateError):
+            self._context.unserved.on_refusal(self.name, refused.message, now_ms=self._now_ms())
         with suppress(RefusedError):
             batch = read_header(buffer)
             if batch is not None and batch.producer_id >= 0 and not self.log.is_closed:
@@ -202,6 +204,7 @@ class Replica(ReplicaRole):
 
     def commit_timeout_error(self, appended: AppendResult, *, timeout_ms: int) -> OutcomeUnknownError:
         """The error for a writer with acks=all at its timeout: the records may be kept or not (S15)."""
+        self.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
         enough = self.has_enough_in_sync
         return OutcomeUnknownError(
             ErrorCode.REQUEST_TIMED_OUT if enough else ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
@@ -209,6 +212,16 @@ class Replica(ReplicaRole):
             f"after timeout={timeout_ms} ms{'' if enough else ' (too few replicas are in sync)'}: they may or may not "
             "be kept",
         )
+
+    def note_uncommitted(self, offset: int, *, waited_ms: float) -> None:
+        """Note that a writer has waited for this offset until its timeout, so that health can say it (H2)."""
+        leader_epoch = self.leader_epoch
+
+        def is_ongoing() -> bool:
+            return self.is_leader and self.leader_epoch == leader_epoch and self.high_watermark <= offset
+
+        reason = f"writes to {self.name} are not committed: look at the disks of its in-sync replicas"
+        self._context.unserved.on_stall(self.name, reason, is_ongoing, since_ms=self._now_ms() - waited_ms)
 
     # ---- reading
 

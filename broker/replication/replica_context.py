@@ -15,6 +15,7 @@ from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
 from broker.replication.leader import EpochInService
 from broker.replication.stored_records import StoredRecords
+from broker.replication.unserved_clients import UnservedClients
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
 from metadata.requests import InSyncReplicasChange
@@ -71,6 +72,7 @@ class ReplicaContext:
     store: StoredRecords | None = None
     """Needed for the replicas of tiered logs."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
+    unserved: UnservedClients = field(default_factory=UnservedClients)
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:
         """The error for the client: NOT_LEADER_OR_FOLLOWER if `refused` depends on an outdated log end (S12, S15)."""

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from broker.clock import SystemClock
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
+from broker.replication.unserved_clients import UnservedClients
 from kraft.background.tasks import Tasks, raise_bug
 from metadata.image import Image
 
@@ -20,5 +21,6 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
         "counts": BrokerCounts(),
+        "unserved": UnservedClients(),
     }
     return SimpleNamespace(**usual | attributes)
