@@ -1,0 +1,69 @@
+"""No exception of a task is lost, no task outlives its owner, and pauses grow up to their limit."""
+
+import asyncio
+
+import pytest
+
+from kraft.background.backoff import Backoff, pause_after_s, wait_for_event
+from kraft.background.tasks import Tasks
+
+
+async def fail(error):
+    raise error
+
+
+async def test_an_exception_is_reported_with_the_name_of_its_task_and_ended_tasks_are_forgotten():
+    bugs, bug = [], KeyError("planted")
+    tasks = Tasks(bugs.append)
+    kept = [tasks.start(fail(bug), "duty"), tasks.start(asyncio.sleep(0), "short")]
+    await asyncio.wait(kept)
+    assert ([bug], ["in the task 'duty'"], 0) == (bugs, bug.__notes__, tasks.count)
+
+
+async def test_an_expected_exception_goes_to_the_caller_and_any_other_is_a_bug():
+    bugs = []
+    tasks = Tasks(bugs.append).child()
+    with pytest.raises(TimeoutError):
+        await tasks.start(fail(TimeoutError()), "question", may_raise=(TimeoutError,))
+    assert [] == bugs
+    with pytest.raises(KeyError):
+        await tasks.start(fail(KeyError()), "question", may_raise=(TimeoutError,))
+    assert [KeyError] == list(map(type, bugs))
+
+
+async def test_close_cancels_in_the_order_of_the_starts_and_lets_nothing_start_later():
+    bugs, ended, begun_late = [], [], []
+    tasks = Tasks(bugs.append)
+
+    async def late():
+        begun_late.append(True)
+
+    async def duty(number):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append(number)
+            tasks.start(late(), "late")
+            assert number != 7, "a bug while the task ends"
+
+    for number in range(20):
+        tasks.start(duty(number), "duty")
+    await tasks.wait(0.001)
+    await tasks.close()
+    assert (list(range(20)), [], 0) == (ended, begun_late, tasks.count)
+    assert [AssertionError] == list(map(type, bugs))
+
+
+def test_pauses_double_up_to_the_limit_and_begin_again_after_a_success():
+    backoff, pauses_s = Backoff(1, 5), [1, 2, 4, 5, 5]
+    assert pauses_s == [backoff.take_s() for _ in pauses_s] == [pause_after_s(count, 1, 5) for count in range(5)]
+    backoff.reset()
+    assert (1, 5) == (backoff.next_s, pause_after_s(10**9, 1, 5))
+
+
+async def test_an_event_ends_one_wait():
+    event = asyncio.Event()
+    event.set()
+    await wait_for_event(event, None)
+    assert not event.is_set()
+    await wait_for_event(event, 0.001)
