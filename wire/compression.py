@@ -3,14 +3,14 @@
 Two forms of snappy are read: the xerial framing of Java clients (a header, then blocks of at most 32 KiB) and
 librdkafka's single raw block. The xerial form is written, since every client reads it. Data that is invalid or larger
 than `decompressed_bytes_max` is refused (INVALID_RECORD). Invariant: no output buffer exceeds that limit.
+
+The codecs take 1.5 MiB of memory, so each function imports them when it needs them.
 """
 
 import mmap
 import struct
 from enum import IntEnum
 from typing import Final
-
-import cramjam
 
 from wire.errors import ErrorCode, RefusedError
 
@@ -58,6 +58,8 @@ def compress(codec: Compression, data: bytes, *, level: int | None = None) -> by
     """Compress as Kafka's clients do: lz4 frames with independent blocks (KIP-57), snappy in xerial framing."""
     if codec is Compression.NONE:
         return data
+    import cramjam  # noqa: PLC0415 - see the module's docstring
+
     if codec is Compression.SNAPPY:
         return _compress_xerial(data)
     level = DEFAULT_LEVELS[codec] if level is None else level
@@ -75,6 +77,8 @@ def decompress(codec: Compression, data: bytes, *, decompressed_bytes_max: int |
     limit = decompressed_bytes_cap(len(data)) if decompressed_bytes_max is None else decompressed_bytes_max
     if codec is Compression.NONE:
         return data
+    import cramjam  # noqa: PLC0415 - see the module's docstring
+
     try:
         if codec is Compression.SNAPPY:
             return _decompress_snappy(data, limit)
@@ -113,6 +117,8 @@ def _too_large(codec: Compression, limit: int) -> RefusedError:
 
 def _decompress_frames(codec: Compression, data: bytes, limit: int) -> bytes:
     """Decompress gzip, lz4 or zstd into a growing buffer, since Java's frames have no content size."""
+    import cramjam  # noqa: PLC0415 - see the module's docstring
+
     decompress_into = getattr(cramjam, codec.name.lower()).decompress_into
     size = min(limit, max(_FIRST_GUESS_BYTES, len(data) * 4))
     while True:
@@ -142,6 +148,8 @@ def _make_output(size: int) -> bytearray | mmap.mmap:
 
 
 def _compress_xerial(data: bytes) -> bytes:
+    import cramjam  # noqa: PLC0415 - see the module's docstring
+
     view = memoryview(data)
     parts = [_XERIAL_HEADER]
     for start in range(0, len(view), _XERIAL_BLOCK_BYTES):
@@ -171,6 +179,8 @@ def _decompress_snappy(data: bytes, limit: int) -> bytes:
 
 def _decompress_raw_snappy(data: bytes, *, left: int, limit: int) -> bytes:
     """Decompress one raw block; its size comes first, so the limit is checked before the allocation."""
+    import cramjam  # noqa: PLC0415 - see the module's docstring
+
     size = cramjam.snappy.decompress_raw_len(data)
     if size > left:
         raise _too_large(Compression.SNAPPY, limit)

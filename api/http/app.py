@@ -21,7 +21,6 @@ from api.http.groups.lag_history import LAG_HISTORY, LagHistory
 from api.http.listener import GuardedConnection
 from api.http.metrics.group_series import GROUP_SERIES, GroupSeries
 from api.http.metrics.loop_delay import LOOP_DELAY, LoopDelay
-from api.http.openapi.served_documents import KEPT
 from api.http.protocol.errors import (
     METHOD_NOT_ALLOWED,
     NOT_FOUND,
@@ -33,17 +32,17 @@ from api.http.protocol.errors import (
     from_unknown_outcome,
 )
 from api.http.protocol.in_flight import RequestBytes, count_request_bytes
+from api.http.protocol.kept_reply import KEPT
 from api.http.protocol.media import label_v2
 from api.http.protocol.replies import GZIP_BYTES_MIN, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
 from api.http.reads.forwarded_fetches import answer_fetch
 from api.http.reads.leader_reads import FetchRecords
-from api.http.routes import routes
+from api.http.routes import STAGES
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.paths import is_forwarded
-from api.http.routing.route import add_routes
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.reconnection import try_again_reply
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
@@ -84,8 +83,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     loop_delay = app[LOOP_DELAY] = LoopDelay()
     foreign_registry = node.schemas.foreign = RegistryOverHttp(settings.schema_registry_url)
     node.schemas.is_foreign = bool(settings.schema_registry_url)
-    add_routes(app, routes())
-    app[DISPATCHER] = Dispatcher(app, _answer)
+    app[DISPATCHER] = Dispatcher(app, _answer, STAGES)
     app[KEPT] = {}
     allow_origins(app, settings, lambda: node.image)
 

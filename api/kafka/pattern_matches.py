@@ -3,19 +3,24 @@
 Every heartbeat asks, so the results are kept until topics or rights change; then only new names are matched.
 """
 
+from __future__ import annotations
+
 import asyncio
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from api.kafka.patterns import matching_names
-from broker.access.authorizer import Authorizer
-from broker.access.identity import Identity
-from broker.groups.consumer.heartbeats import Matches
-from broker.now_or_later import NowOrLater
 from broker.steps import keep
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import Image
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from broker.access.authorizer import Authorizer
+    from broker.access.identity import Identity
+    from broker.groups.consumer.heartbeats import Matches
+    from broker.now_or_later import NowOrLater
+    from metadata.image import Image
 
 PATTERNS_MAX: Final = 10_000
 CLIENTS_MAX: Final = 20_000
@@ -80,6 +85,8 @@ class PatternMatches:
             entry.shown = entry.shown if entry.shown == names else names
             if len(entry.by_client) >= CLIENTS_MAX:
                 entry.by_client.clear()
+            from broker.groups.consumer.heartbeats import Matches  # noqa: PLC0415 - only a node with groups needs it
+
             entry.by_client[client] = Matches(pattern, entry.shown, version)
             return entry.by_client[client]
 

@@ -12,50 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from api.kafka import api_versions
 from api.kafka import metadata as metadata_api
-from api.kafka.admin import (
-    alter_partition_reassignments,
-    alter_replica_log_dirs,
-    create_partitions,
-    create_topics,
-    delete_records,
-    delete_topics,
-    describe_cluster,
-    describe_log_dirs,
-    describe_producers,
-    describe_quorum,
-    describe_topic_partitions,
-    elect_leaders,
-    list_partition_reassignments,
-    raft_voters,
-    unregister_broker,
-    update_features,
-)
-from api.kafka.admin.access import (
-    alter_client_quotas,
-    alter_user_scram_credentials,
-    create_acls,
-    delete_acls,
-    describe_acls,
-    describe_client_quotas,
-    describe_user_scram_credentials,
-)
-from api.kafka.admin.configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from api.kafka.context import Caller
-from api.kafka.groups import (
-    consumer_group_describe,
-    consumer_group_heartbeat,
-    delete_groups,
-    describe_groups,
-    find_coordinator,
-    heartbeat,
-    join_group,
-    leave_group,
-    list_groups,
-    offset_commit,
-    offset_delete,
-    offset_fetch,
-    sync_group,
-)
 from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists.list_rule import ListRule
 from api.kafka.login import sasl_authenticate, sasl_handshake
@@ -75,30 +32,14 @@ from api.kafka.rights import (
 )
 from api.kafka.rights.guard import guarded
 from api.kafka.rights.needs import Needs, cluster, group, nothing
-from api.kafka.shares import (
-    alter_share_group_offsets,
-    delete_share_group_offsets,
-    describe_share_group_offsets,
-    share_acknowledge,
-    share_fetch,
-    share_group_describe,
-    share_group_heartbeat,
-)
-from api.kafka.transactions import (
-    add_offsets_to_txn,
-    add_partitions_to_txn,
-    describe_transactions,
-    end_txn,
-    list_transactions,
-    txn_offset_commit,
-    write_txn_markers,
-)
 from metadata.access.acls import Operation
 from wire.messages import API, ApiKey
 
 
 class _Api(NamedTuple):
-    handle: Handler
+    handle: Handler | str
+    """The handler, or its path below `api.kafka`. A path is imported with the first request, so that a node holds no
+    code of APIs that its clients do not use."""
     needs: Needs
     access: Access | None = None
     """How the API uses state that other requests of its connection use too; None if it is independent of them."""
@@ -115,169 +56,221 @@ _APIS: Final[Mapping[ApiKey, _Api]] = {
         metadata_api.handle, metadata_needs.metadata, Access.READS, request_scope.topics_by_name_or_id
     ),
     ApiKey.OFFSET_COMMIT: _Api(
-        offset_commit.handle, group_needs.offset_commit, Access.APPENDS, request_scope.one_group
+        "groups.offset_commit.handle", group_needs.offset_commit, Access.APPENDS, request_scope.one_group
     ),
     ApiKey.OFFSET_FETCH: _Api(
-        offset_fetch.handle, offset_fetch_needs.offset_fetch, Access.READS, request_scope.fetched_groups
+        "groups.offset_fetch.handle", offset_fetch_needs.offset_fetch, Access.READS, request_scope.fetched_groups
     ),
-    ApiKey.FIND_COORDINATOR: _Api(find_coordinator.handle, group_needs.find_coordinator),
-    ApiKey.JOIN_GROUP: _Api(join_group.handle, group(Operation.READ)),
-    ApiKey.HEARTBEAT: _Api(heartbeat.handle, group(Operation.READ)),
-    ApiKey.LEAVE_GROUP: _Api(leave_group.handle, group(Operation.READ)),
-    ApiKey.SYNC_GROUP: _Api(sync_group.handle, group(Operation.READ)),
+    ApiKey.FIND_COORDINATOR: _Api("groups.find_coordinator.handle", group_needs.find_coordinator),
+    ApiKey.JOIN_GROUP: _Api("groups.join_group.handle", group(Operation.READ)),
+    ApiKey.HEARTBEAT: _Api("groups.heartbeat.handle", group(Operation.READ)),
+    ApiKey.LEAVE_GROUP: _Api("groups.leave_group.handle", group(Operation.READ)),
+    ApiKey.SYNC_GROUP: _Api("groups.sync_group.handle", group(Operation.READ)),
     ApiKey.SASL_HANDSHAKE: _Api(sasl_handshake.handle, nothing),
     ApiKey.SASL_AUTHENTICATE: _Api(sasl_authenticate.handle, nothing),
     ApiKey.DESCRIBE_GROUPS: _Api(
-        describe_groups.handle, group_needs.describe_groups, Access.READS, request_scope.described_groups
+        "groups.describe_groups.handle", group_needs.describe_groups, Access.READS, request_scope.described_groups
     ),
-    ApiKey.LIST_GROUPS: _Api(list_groups.handle, group_needs.list_groups, Access.READS, request_scope.all_groups),
+    ApiKey.LIST_GROUPS: _Api(
+        "groups.list_groups.handle", group_needs.list_groups, Access.READS, request_scope.all_groups
+    ),
     ApiKey.API_VERSIONS: _Api(api_versions.handle, nothing),
     ApiKey.INIT_PRODUCER_ID: _Api(
         init_producer_id.handle, record_needs.init_producer_id, Access.CHANGES, request_scope.one_transaction
     ),
     ApiKey.ADD_PARTITIONS_TO_TXN: _Api(
-        add_partitions_to_txn.handle,
+        "transactions.add_partitions_to_txn.handle",
         transaction_needs.add_partitions_to_txn,
         Access.CHANGES,
         request_scope.extended_transactions,
     ),
     ApiKey.ADD_OFFSETS_TO_TXN: _Api(
-        add_offsets_to_txn.handle, transaction_needs.add_offsets_to_txn, Access.CHANGES, request_scope.one_transaction
+        "transactions.add_offsets_to_txn.handle",
+        transaction_needs.add_offsets_to_txn,
+        Access.CHANGES,
+        request_scope.one_transaction,
     ),
-    ApiKey.END_TXN: _Api(end_txn.handle, transaction_needs.end_txn, Access.CHANGES, request_scope.one_transaction),
+    ApiKey.END_TXN: _Api(
+        "transactions.end_txn.handle", transaction_needs.end_txn, Access.CHANGES, request_scope.one_transaction
+    ),
     ApiKey.WRITE_TXN_MARKERS: _Api(
-        write_txn_markers.handle, transaction_needs.write_txn_markers, Access.CHANGES, request_scope.marked_partitions
+        "transactions.write_txn_markers.handle",
+        transaction_needs.write_txn_markers,
+        Access.CHANGES,
+        request_scope.marked_partitions,
     ),
     ApiKey.TXN_OFFSET_COMMIT: _Api(
-        txn_offset_commit.handle,
+        "transactions.txn_offset_commit.handle",
         transaction_needs.txn_offset_commit,
         Access.CHANGES,
         request_scope.group_in_transaction,
     ),
     ApiKey.DESCRIBE_TRANSACTIONS: _Api(
-        describe_transactions.handle,
+        "transactions.describe_transactions.handle",
         transaction_needs.describe_transactions,
         Access.READS,
         request_scope.described_transactions,
     ),
     ApiKey.LIST_TRANSACTIONS: _Api(
-        list_transactions.handle, transaction_needs.list_transactions, Access.READS, request_scope.all_transactions
+        "transactions.list_transactions.handle",
+        transaction_needs.list_transactions,
+        Access.READS,
+        request_scope.all_transactions,
     ),
     ApiKey.OFFSET_FOR_LEADER_EPOCH: _Api(offset_for_leader_epoch.handle, record_needs.offset_for_leader_epoch),
     ApiKey.DELETE_GROUPS: _Api(
-        delete_groups.handle, group_needs.delete_groups, Access.CHANGES, request_scope.deleted_groups
+        "groups.delete_groups.handle", group_needs.delete_groups, Access.CHANGES, request_scope.deleted_groups
     ),
     ApiKey.OFFSET_DELETE: _Api(
-        offset_delete.handle, group_needs.offset_delete, Access.CHANGES, request_scope.one_group
+        "groups.offset_delete.handle", group_needs.offset_delete, Access.CHANGES, request_scope.one_group
     ),
     ApiKey.CREATE_TOPICS: _Api(
-        create_topics.handle, topic_needs.create_topics, Access.CHANGES, request_scope.named_topics
+        "admin.create_topics.handle", topic_needs.create_topics, Access.CHANGES, request_scope.named_topics
     ),
     ApiKey.DELETE_RECORDS: _Api(
-        delete_records.handle, record_needs.delete_records, Access.CHANGES, request_scope.listed_partitions
+        "admin.delete_records.handle", record_needs.delete_records, Access.CHANGES, request_scope.listed_partitions
     ),
     ApiKey.DELETE_TOPICS: _Api(
-        delete_topics.handle, topic_needs.delete_topics, Access.CHANGES, request_scope.topics_by_name_or_id
+        "admin.delete_topics.handle", topic_needs.delete_topics, Access.CHANGES, request_scope.topics_by_name_or_id
     ),
     ApiKey.DESCRIBE_ACLS: _Api(
-        describe_acls.handle, cluster(Operation.DESCRIBE), Access.READS, request_scope.all_access
+        "admin.access.describe_acls.handle", cluster(Operation.DESCRIBE), Access.READS, request_scope.all_access
     ),
-    ApiKey.CREATE_ACLS: _Api(create_acls.handle, cluster_needs.create_acls, Access.CHANGES, request_scope.all_access),
-    ApiKey.DELETE_ACLS: _Api(delete_acls.handle, cluster_needs.delete_acls, Access.CHANGES, request_scope.all_access),
+    ApiKey.CREATE_ACLS: _Api(
+        "admin.access.create_acls.handle", cluster_needs.create_acls, Access.CHANGES, request_scope.all_access
+    ),
+    ApiKey.DELETE_ACLS: _Api(
+        "admin.access.delete_acls.handle", cluster_needs.delete_acls, Access.CHANGES, request_scope.all_access
+    ),
     ApiKey.DESCRIBE_CONFIGS: _Api(
-        describe_configs.handle, cluster_needs.describe_configs, Access.READS, request_scope.configured_topics
+        "admin.configs.describe_configs.handle",
+        cluster_needs.describe_configs,
+        Access.READS,
+        request_scope.configured_topics,
     ),
     ApiKey.ALTER_CONFIGS: _Api(
-        alter_configs.handle, cluster_needs.alter_configs, Access.CHANGES, request_scope.configured_topics
+        "admin.configs.alter_configs.handle",
+        cluster_needs.alter_configs,
+        Access.CHANGES,
+        request_scope.configured_topics,
     ),
     ApiKey.ALTER_REPLICA_LOG_DIRS: _Api(
-        alter_replica_log_dirs.handle, cluster_needs.alter_replica_log_dirs, Access.READS, request_scope.all_topics
+        "admin.alter_replica_log_dirs.handle",
+        cluster_needs.alter_replica_log_dirs,
+        Access.READS,
+        request_scope.all_topics,
     ),
     ApiKey.DESCRIBE_LOG_DIRS: _Api(
-        describe_log_dirs.handle, cluster(Operation.DESCRIBE), Access.READS, request_scope.topics_with_logs
+        "admin.describe_log_dirs.handle", cluster(Operation.DESCRIBE), Access.READS, request_scope.topics_with_logs
     ),
     ApiKey.CREATE_PARTITIONS: _Api(
-        create_partitions.handle, topic_needs.create_partitions, Access.CHANGES, request_scope.named_topics
+        "admin.create_partitions.handle", topic_needs.create_partitions, Access.CHANGES, request_scope.named_topics
     ),
     ApiKey.ELECT_LEADERS: _Api(
-        elect_leaders.handle, cluster_needs.elect_leaders, Access.CHANGES, request_scope.topics_with_elections
+        "admin.elect_leaders.handle", cluster_needs.elect_leaders, Access.CHANGES, request_scope.topics_with_elections
     ),
     ApiKey.INCREMENTAL_ALTER_CONFIGS: _Api(
-        incremental_alter_configs.handle,
+        "admin.configs.incremental_alter_configs.handle",
         cluster_needs.incremental_alter_configs,
         Access.CHANGES,
         request_scope.configured_topics,
     ),
     ApiKey.ALTER_PARTITION_REASSIGNMENTS: _Api(
-        alter_partition_reassignments.handle, cluster(Operation.ALTER), Access.CHANGES, request_scope.named_topics
+        "admin.alter_partition_reassignments.handle",
+        cluster(Operation.ALTER),
+        Access.CHANGES,
+        request_scope.named_topics,
     ),
     ApiKey.LIST_PARTITION_REASSIGNMENTS: _Api(
-        list_partition_reassignments.handle, cluster(Operation.DESCRIBE), Access.READS, request_scope.named_topics
+        "admin.list_partition_reassignments.handle",
+        cluster(Operation.DESCRIBE),
+        Access.READS,
+        request_scope.named_topics,
     ),
     ApiKey.DESCRIBE_CLIENT_QUOTAS: _Api(
-        describe_client_quotas.handle,
+        "admin.access.describe_client_quotas.handle",
         cluster(Operation.DESCRIBE_CONFIGS),
         Access.READS,
         request_scope.all_access,
     ),
     ApiKey.ALTER_CLIENT_QUOTAS: _Api(
-        alter_client_quotas.handle, cluster_needs.alter_client_quotas, Access.CHANGES, request_scope.all_access
+        "admin.access.alter_client_quotas.handle",
+        cluster_needs.alter_client_quotas,
+        Access.CHANGES,
+        request_scope.all_access,
     ),
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS: _Api(
-        describe_user_scram_credentials.handle, cluster(Operation.DESCRIBE), Access.READS, request_scope.all_access
+        "admin.access.describe_user_scram_credentials.handle",
+        cluster(Operation.DESCRIBE),
+        Access.READS,
+        request_scope.all_access,
     ),
     ApiKey.ALTER_USER_SCRAM_CREDENTIALS: _Api(
-        alter_user_scram_credentials.handle,
+        "admin.access.alter_user_scram_credentials.handle",
         cluster_needs.alter_user_scram_credentials,
         Access.CHANGES,
         request_scope.all_access,
     ),
-    ApiKey.DESCRIBE_QUORUM: _Api(describe_quorum.handle, cluster(Operation.DESCRIBE)),
-    ApiKey.UPDATE_FEATURES: _Api(update_features.handle, cluster(Operation.ALTER)),
+    ApiKey.DESCRIBE_QUORUM: _Api("admin.describe_quorum.handle", cluster(Operation.DESCRIBE)),
+    ApiKey.UPDATE_FEATURES: _Api("admin.update_features.handle", cluster(Operation.ALTER)),
     ApiKey.DESCRIBE_CLUSTER: _Api(
-        describe_cluster.handle, cluster_needs.describe_cluster, Access.READS, request_scope.all_topics
+        "admin.describe_cluster.handle", cluster_needs.describe_cluster, Access.READS, request_scope.all_topics
     ),
     ApiKey.DESCRIBE_PRODUCERS: _Api(
-        describe_producers.handle,
+        "admin.describe_producers.handle",
         record_needs.describe_producers,
         Access.READS,
         request_scope.partitions_with_producers,
     ),
-    ApiKey.ADD_RAFT_VOTER: _Api(raft_voters.add, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics),
+    ApiKey.ADD_RAFT_VOTER: _Api(
+        "admin.raft_voters.add", cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
+    ),
     ApiKey.REMOVE_RAFT_VOTER: _Api(
-        raft_voters.remove, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
+        "admin.raft_voters.remove", cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
     ),
     ApiKey.UNREGISTER_BROKER: _Api(
-        unregister_broker.handle, cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
+        "admin.unregister_broker.handle", cluster(Operation.ALTER), Access.CHANGES, request_scope.all_topics
     ),
     ApiKey.CONSUMER_GROUP_HEARTBEAT: _Api(
-        consumer_group_heartbeat.handle, group_needs.consumer_group_heartbeat, Access.CHANGES, request_scope.one_group
+        "groups.consumer_group_heartbeat.handle",
+        group_needs.consumer_group_heartbeat,
+        Access.CHANGES,
+        request_scope.one_group,
     ),
     ApiKey.CONSUMER_GROUP_DESCRIBE: _Api(
-        consumer_group_describe.handle, group_needs.consumer_group_describe, Access.READS, request_scope.groups_by_id
+        "groups.consumer_group_describe.handle",
+        group_needs.consumer_group_describe,
+        Access.READS,
+        request_scope.groups_by_id,
     ),
     ApiKey.SHARE_GROUP_HEARTBEAT: _Api(
-        share_group_heartbeat.handle, share_needs.heartbeat, Access.CHANGES, request_scope.one_group
+        "shares.share_group_heartbeat.handle", share_needs.heartbeat, Access.CHANGES, request_scope.one_group
     ),
     ApiKey.SHARE_GROUP_DESCRIBE: _Api(
-        share_group_describe.handle, share_needs.describe, Access.READS, request_scope.groups_by_id
+        "shares.share_group_describe.handle", share_needs.describe, Access.READS, request_scope.groups_by_id
     ),
-    ApiKey.SHARE_FETCH: _Api(share_fetch.handle, share_needs.work),
-    ApiKey.SHARE_ACKNOWLEDGE: _Api(share_acknowledge.handle, share_needs.work),
+    ApiKey.SHARE_FETCH: _Api("shares.share_fetch.handle", share_needs.work),
+    ApiKey.SHARE_ACKNOWLEDGE: _Api("shares.share_acknowledge.handle", share_needs.work),
     ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS: _Api(
-        describe_share_group_offsets.handle, share_needs.describe_offsets, Access.READS, request_scope.all_groups
+        "shares.describe_share_group_offsets.handle",
+        share_needs.describe_offsets,
+        Access.READS,
+        request_scope.all_groups,
     ),
     ApiKey.ALTER_SHARE_GROUP_OFFSETS: _Api(
-        alter_share_group_offsets.handle, share_needs.alter_offsets, Access.CHANGES, request_scope.one_group
+        "shares.alter_share_group_offsets.handle", share_needs.alter_offsets, Access.CHANGES, request_scope.one_group
     ),
     ApiKey.DELETE_SHARE_GROUP_OFFSETS: _Api(
-        delete_share_group_offsets.handle, share_needs.delete_offsets, Access.CHANGES, request_scope.one_group
+        "shares.delete_share_group_offsets.handle", share_needs.delete_offsets, Access.CHANGES, request_scope.one_group
     ),
     ApiKey.LIST_CONFIG_RESOURCES: _Api(
-        list_config_resources.handle, cluster(Operation.DESCRIBE_CONFIGS), Access.READS, request_scope.all_topics
+        "admin.configs.list_config_resources.handle",
+        cluster(Operation.DESCRIBE_CONFIGS),
+        Access.READS,
+        request_scope.all_topics,
     ),
     ApiKey.DESCRIBE_TOPIC_PARTITIONS: _Api(
-        describe_topic_partitions.handle,
+        "admin.describe_topic_partitions.handle",
         topic_needs.describe_topic_partitions,
         Access.READS,
         request_scope.named_topics,

@@ -10,8 +10,6 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from broker.groups.group import GroupState
 from broker.groups.host import OFFSETS_TOPIC, GroupHost
-from broker.groups.share.copies import copies_of
-from broker.groups.share.group import ShareGroup
 from broker.steps import Pace
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -31,6 +29,9 @@ class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True):
 
 async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> CoordinatedOffsets:
     """Answer for this broker's groups; raises as `GroupHost.shards`."""
+    from broker.groups.share.copies import copies_of  # noqa: PLC0415 - only a node with groups needs it
+    from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - the same
+
     shards, pace = groups.shards(), Pace()
     offsets: OffsetsByGroup = {}
     for group in [group for shard in shards for group in shard.groups.values()]:

@@ -1,39 +1,46 @@
 """The consumer groups of this broker: a `GroupShard` for each partition of `__consumer_offsets` that it leads.
 
 Listeners read and change groups of all kinds through the methods of `GroupHost`. A method whose answer may come later
-does not raise: the answer has the error code.
+does not raise: the answer has the error code. The coordinator's own code is imported with the first shard, so a cluster
+without groups does not hold it.
 """
 
+from __future__ import annotations
+
 import asyncio
-from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from broker.access.identity import Identity
-from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Now
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.turn_limit import TurnLimit
 from broker.errors import OutcomeUnknownError
-from broker.groups.classic.member import Joining
-from broker.groups.consumer.heartbeats import Heartbeat
-from broker.groups.coordinator import GroupCoordinator
 from broker.groups.group import Group, GroupState
+from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
-from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
-from broker.groups.shard import GroupShard
-from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, then
-from broker.producer import Producer
-from broker.replication.replica import Replica
 from broker.steps import keep
-from metadata.delta import Delta
-from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
 from wire.messages.join_group import JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Hashable, Iterable
+
+    from broker.access.identity import Identity
+    from broker.configuration.part_settings import GroupSettings
+    from broker.coordination.effects import Call, Now
+    from broker.groups.classic.member import Joining
+    from broker.groups.consumer.heartbeats import Heartbeat
+    from broker.groups.coordinator import GroupCoordinator
+    from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
+    from broker.groups.shard import GroupShard
+    from broker.node_context import NodeContext
+    from broker.producer import Producer
+    from broker.replication.replica import Replica
+    from metadata.delta import Delta
+    from metadata.image import Image
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 EXPIRING_AT_ONCE: Final = 20
@@ -43,7 +50,7 @@ HEARTBEATS_AT_ONCE: Final = 20
 Response = TypeVar("Response")
 
 
-class GroupHost(CoordinatorHost[GroupShard]):
+class GroupHost(CoordinatorHost["GroupShard"]):
     """Reads and changes the groups that this broker coordinates. Used on the node's loop."""
 
     def __init__(self, node: NodeContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
@@ -53,7 +60,7 @@ class GroupHost(CoordinatorHost[GroupShard]):
             replicas=settings.topic_replication_factor,
             configs={"segment.bytes": settings.topic_segment_bytes},
         )
-        super().__init__(node, topic, GroupShard.events)
+        super().__init__(node, topic, EVENTS)
         self.settings = settings
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
@@ -173,6 +180,8 @@ class GroupHost(CoordinatorHost[GroupShard]):
     # ---- leadership
 
     def _new_shard(self, replica: Replica) -> GroupShard:
+        from broker.groups.shard import GroupShard  # noqa: PLC0415 - see the module's docstring
+
         return GroupShard(replica, self._node, self.settings)
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:

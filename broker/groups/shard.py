@@ -6,8 +6,9 @@ from typing import Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
-from broker.coordination.shard import LOAD_RECORDS, LogEvents, Shard
+from broker.coordination.shard import LOAD_RECORDS, Shard
 from broker.groups.coordinator import GroupCoordinator
+from broker.groups.log_events import EVENTS
 from broker.groups.offsets import TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record, read_record
@@ -28,14 +29,7 @@ NO_CHANGE_BYTES: Final = 128
 class GroupShard(Shard[GroupCoordinator]):
     """The groups of one partition in one leader epoch."""
 
-    events = LogEvents(
-        not_served="groups not served",
-        failed_loading="loading groups failed",
-        lost="groups lost: offsets topic damaged",
-        invalid_batch="batch of group records invalid",
-        invalid_record="group record invalid",
-        failed_write="group write failed",
-    )
+    events = EVENTS
 
     def __init__(
         self,

@@ -149,6 +149,10 @@ class ForgetSchemas(BrokerCall[None], frozen=True):
     """From the coordinator to every node, after a permanent deletion."""
 
 
+COORDINATOR_CALLS: Final = tuple(
+    call for call in BrokerCall.__subclasses__() if call.__module__ == __name__ and call is not ForgetSchemas
+)
+"""The calls above that the registry's coordinator answers."""
 ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectMode, ImportRegistry)
 """The first of these creates the registry's log."""
 

@@ -1,40 +1,47 @@
 """Brings calls to the registry's coordinator, which is the leader of its log, and is that coordinator in its turn.
 
-The first change creates the log. Until then every node answers for an empty registry.
+The first change creates the log. Until then every node answers for an empty registry. The coordinator's own code is
+imported with the first call or shard, so a cluster without schemas does not hold it.
 """
+
+from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Any, Final
-from uuid import UUID  # noqa: TC003 - the type of attributes
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
 
-from broker.calls.broker_calls import BrokerCalls
-from broker.calls.messages import Answer, BrokerCall
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
-from broker.node_context import NodeContext
-from broker.replication.replica import Replica
 from broker.schemas import calls
-from broker.schemas.answers import ANSWERS
 from broker.schemas.client import SchemaClient
-from broker.schemas.coordinator import METHODS, NoLog, RegistryCoordinator
-from broker.schemas.shard import RegistryShard
+from broker.schemas.log_events import EVENTS
 from broker.schemas.worker_process import WorkerProcess
-from metadata.delta import Delta
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
 from metadata.topic_names import SCHEMAS_TOPIC, schema_log_in
 from metadata.versions import check_version
 from schemas.errors import Code, RegistryError
-from schemas.registry import Registry
 from wire.errors import ErrorCode, RefusedError
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from broker.calls.broker_calls import BrokerCalls
+    from broker.calls.messages import Answer, BrokerCall
+    from broker.node_context import NodeContext
+    from broker.replication.replica import Replica
+    from broker.schemas.coordinator import RegistryCoordinator
+    from broker.schemas.shard import RegistryShard
+    from metadata.delta import Delta
+    from schemas.registry import Registry
 
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 GRACE_S: Final = 5.0
 FORGET_S: Final = 1.0
 
 
-class RegistryHost(CoordinatorHost[RegistryShard]):
+class RegistryHost(CoordinatorHost["RegistryShard"]):
     """Used on the node's loop."""
 
     def __init__(self, node: NodeContext, broker_calls: BrokerCalls) -> None:
@@ -43,18 +50,23 @@ class RegistryHost(CoordinatorHost[RegistryShard]):
         topic = internal_topic(
             SCHEMAS_TOPIC, partitions=1, replicas=config.groups.topic_replication_factor, configs=configs
         )
-        super().__init__(node, topic, RegistryShard.events)
+        super().__init__(node, topic, EVENTS)
         self.worker = WorkerProcess("registry", node.tasks)
         self._calls = broker_calls
         self.client = SchemaClient(self.send, node.tasks, is_foreign=bool(config.schema_registry_url))
-        self._empty = RegistryCoordinator(NoLog(), self.worker, now_ms=node.clock.wall_ms)
         self._log_id: UUID | None = None
         self._quorum_id: UUID | None = None
         self._searched: object = None
         """The topics among which the log was not found."""
-        for call_type in (*ANSWERS, *METHODS):
+        for call_type in calls.COORDINATOR_CALLS:
             broker_calls.incoming.serve(call_type, self._answer)
         broker_calls.incoming.serve(calls.ForgetSchemas, self._forget)
+
+    @cached_property
+    def _empty(self) -> RegistryCoordinator:
+        from broker.schemas.coordinator import NoLog, RegistryCoordinator  # noqa: PLC0415 - see the module's docstring
+
+        return RegistryCoordinator(NoLog(), self.worker, now_ms=self._node.clock.wall_ms)
 
     def _topic_in(self, image: Image) -> Topic | None:
         if self._log_id not in image.topics and image.topic_ids is not self._searched:
@@ -63,6 +75,8 @@ class RegistryHost(CoordinatorHost[RegistryShard]):
         return None if self._log_id is None else image.topics.get(self._log_id)
 
     def _new_shard(self, replica: Replica) -> RegistryShard:
+        from broker.schemas.shard import RegistryShard  # noqa: PLC0415 - see the module's docstring
+
         return RegistryShard(replica, self._node, self.worker)
 
     def _on_loaded(self, shard: RegistryShard, seconds: float) -> None:

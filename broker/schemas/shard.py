@@ -4,13 +4,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.coordination.shard import LogEvents, Shard, not_coordinator
+from broker.coordination.shard import Shard, not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.replication.divergence import last_record_epoch
 from broker.replication.replica import Replica
 from broker.schemas.coordinator import RegistryCoordinator
+from broker.schemas.log_events import EVENTS
 from broker.schemas.worker_process import WorkerProcess
 from broker.steps import collect
 from metadata.image import EPOCH_STEP
@@ -44,14 +45,7 @@ class RegistryCore:
 
 
 class RegistryShard(Shard[RegistryCore]):
-    events = LogEvents(
-        not_served="schemas not served",
-        failed_loading="loading schemas failed",
-        lost="schemas lost: their topic is damaged",
-        invalid_batch="batch of schema records invalid",
-        invalid_record="schema record invalid",
-        failed_write="schema write failed",
-    )
+    events = EVENTS
 
     def __init__(self, replica: Replica, node: NodeContext, worker: WorkerProcess) -> None:
         super().__init__(replica, RegistryCore(), node, write_timeout_ms=WRITE_TIMEOUT_MS)

@@ -10,11 +10,10 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from aiohttp import web
 
 from api.http.openapi.document import Logins, make_document
 from api.http.openapi.operations import operations
-from api.http.protocol.kept_reply import KeptReply, keep, reply_from
+from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
 from api.http.routing.context import context_of
 from api.http.routing.route import routes_of
@@ -23,10 +22,11 @@ from metadata.access.access_state import AccessControl
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
+    from aiohttp import web
+
     from api.http.routing.context import Context
 
 JAVASCRIPT: Final = "text/javascript; charset=utf-8"
-KEPT: Final = web.AppKey("kept_documents", dict["Hashable", KeptReply])
 
 
 async def get_document(request: web.Request) -> web.Response:

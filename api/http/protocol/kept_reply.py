@@ -41,3 +41,7 @@ def reply_from(kept: KeptReply, request: web.Request) -> web.Response:
     if accepts_gzip(request.headers.get("Accept-Encoding")):
         return web.Response(body=kept.gzipped, headers={**kept.headers, "Content-Encoding": "gzip"})
     return web.Response(body=kept.body, headers=kept.headers)
+
+
+KEPT: Final = web.AppKey("kept_documents", dict[object, KeptReply])
+"""The documents that describe the API, by what they depend on."""

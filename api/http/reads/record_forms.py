@@ -6,7 +6,6 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from api.http.protocol.errors import bad_request
-from api.http.reads.group_records import decode_group_record
 from api.http.reads.record_rendering import (
     FORMATS,
     DecodedForm,
@@ -20,12 +19,21 @@ from api.http.reads.transaction_records import decode_transaction_record
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from metadata.integers import MAX_INT32
+from wire.record_batch import Record
 
 ReadFormat: TypeAlias = Literal["auto", "string", "json", "binary", "decoded", "schema"]
 ValueBytesField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 CHARACTER_BYTES_MAX: Final = 4
 """The longest character in UTF-8."""
-_DECODERS: Final = {OFFSETS_TOPIC: decode_group_record, TRANSACTIONS_TOPIC: decode_transaction_record}
+
+
+def _decode_group_record(record: Record) -> Record:
+    from api.http.reads.group_records import decode_group_record  # noqa: PLC0415 - it imports all kinds of groups
+
+    return decode_group_record(record)
+
+
+_DECODERS: Final = {OFFSETS_TOPIC: _decode_group_record, TRANSACTIONS_TOPIC: decode_transaction_record}
 
 
 def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:

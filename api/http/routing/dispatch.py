@@ -5,6 +5,7 @@ aiohttp's router tries the patterns of the routes one by one, so the result is k
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,10 +14,10 @@ from yarl import URL
 
 from api.http.protocol.pinned_aiohttp import new_request, set_match
 from api.http.routing.context import CONTEXT, NodeRequest
-from api.http.routing.route import ROUTES
+from api.http.routing.route import ROUTES, new_router
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
 
     from aiohttp.http import RawRequestMessage
 
@@ -31,9 +32,15 @@ PATH_LENGTH_MAX: Final = 512
 
 
 class Dispatcher:
-    def __init__(self, app: web.Application, answer: Answer) -> None:
-        """`answer` gets each request with the handler of its route, which the application's middlewares wrap."""
+    def __init__(self, app: web.Application, answer: Answer, stages: Sequence[Callable[[], list[Route]]]) -> None:
+        """`answer` gets each request with the handler of its route, which the application's middlewares wrap.
+
+        Each of the `stages` returns more routes than the one before. It is called when a request matches no route.
+        """
+        app[ROUTES] = {}
         self._app = app
+        self._router = new_router(app, stages[0]())
+        self._later_stages = list(stages[1:])
         self._context = app[CONTEXT]
         self._answer = answer
         self._matches: dict[tuple[str, str], _Match] = {}
@@ -56,8 +63,17 @@ class Dispatcher:
         set_match(request, match_info)
         return self._answer(request, handler)
 
+    async def _resolve(self, request: NodeRequest) -> web.UrlMappingMatchInfo:
+        while (match_info := await self._router.resolve(request)).http_exception is not None and self._later_stages:
+            stage = self._later_stages[0]
+            routes = await asyncio.get_running_loop().run_in_executor(None, stage)  # its imports would delay the loop
+            if stage in self._later_stages:  # else another request has loaded it meanwhile
+                self._later_stages.remove(stage)
+                self._router = new_router(self._app, routes)
+        return match_info
+
     async def _match_and_handle(self, request: NodeRequest) -> web.StreamResponse:
-        match_info = await self._app.router.resolve(request)
+        match_info = await self._resolve(request)
         match_info.add_app(self._app)
         match_info.freeze()
         set_match(request, match_info)

@@ -87,14 +87,16 @@ class Route(NamedTuple):
 ROUTES: Final = web.AppKey("routes", dict[web.AbstractRoute, Route])
 
 
-def add_routes(app: web.Application, routes: Iterable[Route]) -> None:
-    """Serve the routes; a GET answers HEAD too."""
-    known = app[ROUTES] = {}
+def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatcher:
+    """Return a router for these routes, which replace those that the application had; a GET answers HEAD too."""
+    router, known = web.UrlDispatcher(), app[ROUTES]
+    known.clear()
     for route in routes:
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)  # aiohttp's own matches no name with a brace
-        resource = app.router.add_resource(pattern)
+        resource = router.add_resource(pattern)
         for method in READING_METHODS if route.method == "GET" else (route.method,):
             known[resource.add_route(method, route.handler)] = route
+    return router
 
 
 def route_of(request: web.Request) -> Route | None:
@@ -104,5 +106,5 @@ def route_of(request: web.Request) -> Route | None:
 
 
 def routes_of(app: web.Application) -> list[Route]:
-    """Return all routes that the application serves."""
+    """Return the routes that the application has loaded: all of them if the caller's is of the last stage."""
     return [route for served, route in app[ROUTES].items() if served.method == route.method]

@@ -3,6 +3,7 @@
 While access control is off, this costs a request one comparison.
 """
 
+from importlib import import_module
 from typing import Any
 
 from api.kafka.context import Caller
@@ -15,8 +16,23 @@ from wire.messages.headers import RequestHeader
 from wire.schema import Message
 
 
-def guarded(handle: Handler, needs: Needs, response: type[Message]) -> Handler:
-    """A handler that answers only what the client may do."""
+def import_handler(path: str) -> Handler:
+    """Return the handler with this path below `api.kafka`, such as `groups.join_group.handle`."""
+    module, _, name = path.rpartition(".")
+    handler: Handler = getattr(import_module(f"api.kafka.{module}"), name)
+    return handler
+
+
+def guarded(handler: Handler | str, needs: Needs, response: type[Message]) -> Handler:
+    """Return a handler that answers only what the client may do. `handler` may be a path for `import_handler`."""
+    handle: Handler
+
+    def handle_first(caller: Caller, header: RequestHeader, request: Any) -> Answer:
+        nonlocal handle  # later requests call the handler directly
+        handle = import_handler(handler) if isinstance(handler, str) else handler
+        return handle(caller, header, request)
+
+    handle = handle_first
 
     def answer(caller: Caller, header: RequestHeader, request: Any) -> Answer:
         if caller.listener.context.node.authorizer.is_off:

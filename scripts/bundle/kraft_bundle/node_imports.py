@@ -23,6 +23,7 @@ def import_node() -> None:
     gc.disable()  # little of what an import creates can be collected
     _import_without("structlog", ["rich", "greenlet"])  # for coloured tracebacks, and contexts of greenlets
     _import_without("pysyncobj", ["cryptography"])  # 6 MiB, for a transport that Kraft replaces
+    _import_without("frozenlist", ["frozenlist._frozenlist"])  # 1 MiB with the C++ library, for aiohttp's few hooks
     import api.server  # noqa: F401, PLC0415 - only importable once the path is set
 
     gc.freeze()

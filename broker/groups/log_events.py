@@ -1,0 +1,14 @@
+"""The names under which the coordinators of groups log their failures. The host needs them before it has a shard."""
+
+from typing import Final
+
+from broker.coordination.shard import LogEvents
+
+EVENTS: Final = LogEvents(
+    not_served="groups not served",
+    failed_loading="loading groups failed",
+    lost="groups lost: offsets topic damaged",
+    invalid_batch="batch of group records invalid",
+    invalid_record="group record invalid",
+    failed_write="group write failed",
+)

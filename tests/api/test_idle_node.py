@@ -1,0 +1,122 @@
+"""A feature that a cluster does not use costs its nodes no memory, and is there at its first use."""
+
+import asyncio
+import itertools
+import subprocess
+import sys
+from fnmatch import fnmatch
+from pathlib import Path
+
+from api.http.routes import STAGES
+from api.kafka import registry
+from api.kafka.rights.guard import import_handler
+from broker.schemas.answers import ANSWERS
+from broker.schemas.calls import COORDINATOR_CALLS
+from broker.schemas.coordinator import METHODS
+from cli.local.ports import free_ports
+from tests.api.http.real_groups import C, group_cluster
+
+PROJECT = Path(__file__).resolve().parents[2]
+
+IDLE_NODE = """
+import os, sys, threading, time
+from kraft_bundle.node_imports import import_node, run_node
+
+def ask(path):
+    from http.client import HTTPConnection
+    connection = HTTPConnection("127.0.0.1", int(sys.argv[1]), timeout=10)
+    try:
+        connection.request("GET", path)
+        return connection.getresponse().status
+    except OSError:
+        return None
+
+def report():
+    while ask("/readyz") != 200:
+        time.sleep(0.05)
+    print(ask("/v3/clusters/-/health"), ask("/metrics"), *list(sys.modules), flush=True)
+    os._exit(0)
+
+import_node()
+threading.Thread(target=report, daemon=True).start()
+run_node(sys.argv[2:])
+"""
+UNUSED = (
+    *("cramjam", "frozenlist._frozenlist", "cryptography", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
+    *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
+    *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
+    *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
+    *("broker.schemas.coordinator", "broker.schemas.shard", "schemas.formats.*"),
+    *("broker.shares.leader", "broker.shares.directory", "broker.shares.queue"),
+    *("broker.remote.service", "archive.store", "archive.opening", "cli.*"),
+)
+OWN_PACKAGES = {"api", "archive", "broker", "kraft", "logstore", "metadata", "schemas", "wire"}
+SOURCE_BYTES_MAX = 3_700_000
+"""Of Kraft's own modules in an idle node. A megabyte of source takes about 6 MiB of memory."""
+
+
+def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
+    http_port, peer_port = free_ports(2)
+    settings = (
+        "node.id=1",
+        f"node.directory={tmp_path / 'node'}",
+        f"controller.quorum.voters=1@127.0.0.1:{peer_port}",
+        f"http.listeners=http://127.0.0.1:{http_port}",
+        "listeners=PLAINTEXT://127.0.0.1:0",
+    )
+    arguments = [str(http_port), "--format-directory", *(f"--set={setting}" for setting in settings)]
+    ran = subprocess.run(
+        [sys.executable, "-P", "-c", IDLE_NODE, *arguments], capture_output=True, text=True, timeout=120, check=False
+    )
+    assert ["200", "200"] == ran.stdout.split()[:2], ran.stderr
+    modules = ran.stdout.split()[2:]
+    assert [] == [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)], (
+        "import these where the feature is first used; `python -X importtime` shows what imports them"
+    )
+    paths = [PROJECT / f"{name.replace('.', '/')}.py" for name in modules if name.split(".")[0] in OWN_PACKAGES]
+    assert SOURCE_BYTES_MAX / 2 < sum(path.stat().st_size for path in paths if path.exists()) < SOURCE_BYTES_MAX
+
+
+def test_each_handler_that_is_imported_late_exists():
+    paths = [api.handle for api in registry._APIS.values() if isinstance(api.handle, str)]
+    assert paths
+    assert all(callable(import_handler(path)) for path in paths)
+
+
+def test_the_registry_serves_each_call_that_its_coordinator_answers():
+    assert {*ANSWERS, *METHODS} == set(COORDINATOR_CALLS)
+
+
+def may_match_one_path(first: str, second: str) -> bool:
+    parts = first.split("/"), second.split("/")
+    return len(parts[0]) == len(parts[1]) and all(
+        _may_be_equal(ours, theirs) for ours, theirs in zip(*parts, strict=True)
+    )
+
+
+def _may_be_equal(ours: str, theirs: str) -> bool:
+    """Each is a name, or a parameter that a suffix such as `:alter` may follow."""
+    if "{" in ours and "{" in theirs:
+        return ours.partition("}")[2].endswith(theirs.partition("}")[2]) or ours.endswith("}")
+    pattern, name = (ours, theirs) if "{" in ours else (theirs, ours)
+    return name.endswith(pattern.partition("}")[2]) if "{" in pattern else name == pattern
+
+
+def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():
+    stages = [{(route.method, route.path) for route in stage()} for stage in STAGES]
+    for earlier, later in itertools.pairwise(stages):
+        assert earlier < later
+        pairs = itertools.product(earlier, later - earlier)
+        assert [] == [
+            (path, later_path)
+            for (method, path), (later_method, later_path) in pairs
+            if method == later_method and may_match_one_path(path, later_path)
+        ]
+
+
+async def test_the_first_requests_find_their_routes_also_if_they_arrive_together(tmp_path):
+    async with group_cluster(tmp_path, size=1) as api:
+        paths = [f"{C}/consumer-groups", "/nothing", "/openapi.json", "/readyz"] * 3
+        answers = await asyncio.gather(*(api("GET", path) for path in paths))
+        assert [200, 404, 200, 200] * 3 == [answer.status for answer in answers]
+        assert any("consumer-groups" in path for path in answers[2].body["paths"])
