@@ -200,35 +200,35 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
 
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
-    """Returns why the offsets of some groups were not restored."""
+    """Returns a line for each item that was not restored."""
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     await check_files(store, checkpoint, reads_objects=False)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
-    schemas = schemas_to_restore(client, checkpoint)
+    schemas, problems = schemas_to_restore(client, checkpoint), []
     if not topics.is_opening and (running := state_restore.running_groups(client, checkpoint)):
         current().confirm(
             f"These groups have members, so their offsets can't be restored: {printable(names_text(running))}. "
             "Stop them first. Or go on, and let them start by their auto.offset.reset?"
         )
     if present is not None and present.access is not None and checkpoint.access is not None:
-        await state_restore.restore_access(client, checkpoint.access, present.access)
-        await state_restore.restore_settings(client, checkpoint, present)
+        problems += await state_restore.restore_access(client, checkpoint.access, present.access)
+        problems += await state_restore.restore_settings(client, checkpoint, present)
     import_copy(client, schemas)
-    return await _write(client, topics, checkpoint, present)
+    return problems + await _write(client, topics, checkpoint, present)
 
 
 async def _write(
     client: HttpClient, topics: TopicRestore, checkpoint: Checkpoint, present: Checkpoint | None
 ) -> list[str]:
-    """Write the records, then the offsets and quotas, and open the topics; returns the groups' problems."""
+    """Write the records, then the offsets and quotas, and open the topics; returns the items that were refused."""
     problems = []
     try:
         if not topics.is_opening:
             await topics.write_records()
-            problems = await state_restore.restore_groups(client, checkpoint)
+            problems += await state_restore.restore_groups(client, checkpoint)
         if present is not None and present.access is not None and checkpoint.access is not None:
-            state_restore.restore_quotas(client, checkpoint.access, present.access)
+            problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
         topics.open()
     except MissingFileError:
         # `explaining_deletion` follows if the file will not return.

@@ -1,41 +1,81 @@
 """Restores what a checkpoint holds besides topics: users, ACLs, settings, the groups' offsets, and quotas.
 
 Whatever the cluster has of these stays, and access control only gets stricter. So every step can be repeated.
-`present` is the cluster's own state before the restore.
+`present` is the cluster's own state before the restore. An item that the cluster refuses does not stop the records:
+each step returns a line for each such item.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from archive.checkpoints import GROUP_SETTINGS, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
-from cli.copying.checkpoint_texts import names_text
+from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.copying.checkpoint_texts import lines_text, names_text
+from cli.copying.group_requests import COMMIT, CONFIGS, QUEUE_RESTORE, group_text, offsets_at_once
 from cli.copying.topic_restore import STORE_SETTINGS
 from cli.copying.workers import in_threads
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from metadata.access.access_state import AccessControl
-from metadata.access.acls import Acl
+from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
 
 KNOWN_SECTIONS: Final = frozenset({SCHEMAS, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
+_REFUSALS: Final = frozenset({400, 404, 409, 413, 422})
 _STRICTNESS: Final = (None, AccessControl.OFF, AccessControl.REPORT, AccessControl.ON)
 
 
-async def restore_access(client: HttpClient, access: AccessCopy, present: AccessCopy) -> None:
+T = TypeVar("T")
+
+
+@contextmanager
+def _noting_refusal(problems: list[str], item: str) -> Iterator[None]:
+    """Note a refusal that concerns only this item. After any other failure the same command can succeed later."""
+    try:
+        yield
+    except RequestFailure as failure:
+        if failure.status not in _REFUSALS:
+            raise
+        problems.append(printable(f"{item}: {failure.message}"))
+
+
+def _send_all(client: HttpClient, path: str, entries: Sequence[T], describe: Callable[[T], str]) -> list[str]:
+    """Send entries in large requests. The cluster refuses those as a whole, so then each entry is sent by itself."""
+    problems: list[str] = []
+    for some in runs(entries, ENTRIES_AT_ONCE):
+        refusals: list[str] = []
+        with _noting_refusal(refusals, path):
+            client.send("POST", path, {"data": some}, repeatable=True)
+        for entry in some if refusals else ():
+            with _noting_refusal(problems, describe(entry)):
+                client.send("POST", path, {"data": [entry]}, repeatable=True)
+    return problems
+
+
+async def restore_access(client: HttpClient, access: AccessCopy, present: AccessCopy) -> list[str]:
     """Users, ACLs and the mode of access control. Call it before any record is written."""
-    await in_threads(client, [one for one in access.users.items() if one[0] not in present.users], _create_user)
+    problems: list[str] = []
+
+    def create_user(own: HttpClient, name: str) -> None:
+        with _noting_refusal(problems, f"user {name}"):
+            _create_user(own, name, access.users[name])
+
+    await in_threads(client, [name for name in access.users if name not in present.users], create_user)
     if kept := sorted(name for name, user in access.users.items() if present.users.get(name, user) != user):
         current().notice(f"These users exist, and keep their passwords: {printable(names_text(kept))}.")
-    for acls in runs(sorted(set(access.acls) - set(present.acls)), ENTRIES_AT_ONCE):
-        client.send("POST", f"{CLUSTER}/acls:batch", {"data": [acl_document(acl) for acl in acls]}, repeatable=True)
+    acls = sorted(set(access.acls) - set(present.acls))
+    if refused := _create_acls(client, [acl for acl in acls if acl.entry.permission is Permission.DENY]):
+        # The one item that does stop the records: without it, clients could read what they were denied.
+        raise Failure(lines_text("an ACL that denies was refused; --topics '.*' restores without any ACLs", refused))
+    problems += _create_acls(client, [acl for acl in acls if acl.entry.permission is not Permission.DENY])
     if _STRICTNESS.index(access.control) > _STRICTNESS.index(present.control):
         try:
             client.send("PUT", f"{CLUSTER}/access-control", {"control": access.control}, repeatable=True)
@@ -47,10 +87,19 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
                 "Its users and ACLs are restored: run this command again with --user NAME",
                 ExitCode.DENIED,
             ) from None
+    return problems
 
 
-def _create_user(client: HttpClient, user: tuple[str, Credentials]) -> None:
-    name, credentials = user
+def _create_acls(client: HttpClient, acls: list[Acl]) -> list[str]:
+    return _send_all(
+        client,
+        f"{CLUSTER}/acls:batch",
+        [acl_document(acl) for acl in acls],
+        lambda acl: f"the ACL of {acl['principal']} on {group_text(acl['resource_name'])}",
+    )
+
+
+def _create_user(client: HttpClient, name: str, credentials: Credentials) -> None:
     verifiers = {mechanism.value: msgspec.structs.asdict(one) for mechanism, one in credentials.items()}
     try:
         document = msgspec.to_builtins({"user_name": name, "verifiers": verifiers})
@@ -74,8 +123,9 @@ def acl_document(acl: Acl) -> dict[str, str]:
 
 async def restore_settings(
     client: HttpClient, checkpoint: Checkpoint, present: Checkpoint, *, has_store: bool = False
-) -> None:
+) -> list[str]:
     """Those of groups, and those of all brokers unless the cluster has other topics: a default could delete records."""
+    problems: list[str] = []
     settings = {
         key: value
         for key, value in checkpoint.settings.items()
@@ -85,23 +135,25 @@ async def restore_settings(
         left_out = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
         current().notice(f"This cluster has other topics, so these settings of all brokers are left out: {left_out}.")
     elif settings:
-        _alter_configs(client, (f"{CLUSTER}/broker-configs", settings))
-    existing = group_settings_of(present)
-    groups = [one for one in group_settings_of(checkpoint).items() if one[0] not in existing]
-    await in_threads(
-        client, [(f"{CLUSTER}/groups/{segment(name)}/configs", own) for name, own in groups], _alter_configs
-    )
+        path = f"{CLUSTER}/broker-configs:alter"
+        problems += _send_all(client, path, _changes(settings), lambda change: f"the setting {change['name']}")
+    existing, group_settings = group_settings_of(present), group_settings_of(checkpoint)
+
+    def configure(own: HttpClient, group_id: str) -> None:
+        with _noting_refusal(problems, f"the settings of group {group_text(group_id)}"):
+            own.send("POST", *CONFIGS.request(group_id, {"data": _changes(group_settings[group_id])}), repeatable=True)
+
+    await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):
         current().notice(f"A later version of Kraft could also restore: {printable(', '.join(unknown))}.")
+    return problems
 
 
-def _alter_configs(client: HttpClient, job: tuple[str, Mapping[str, str]]) -> None:
-    path, configs = job
-    changes = [{"name": name, "value": value} for name, value in configs.items()]
-    client.send("POST", f"{path}:alter", {"data": changes}, repeatable=True)
+def _changes(configs: Mapping[str, str]) -> list[dict[str, str]]:
+    return [{"name": name, "value": value} for name, value in configs.items()]
 
 
-def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) -> None:
+def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) -> list[str]:
     """Call it after the records, which a quota would slow down."""
     existing = dict(present.quotas)
     changes: list[dict[str, Any]] = []
@@ -111,15 +163,14 @@ def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) 
             changes.append(
                 {"entity": {key: None if one == ANY else one for key, one in names.items()}, "limits": limits}
             )
-    for some in runs(changes, ENTRIES_AT_ONCE):
-        client.send("POST", f"{CLUSTER}/quotas:alter", {"data": some}, repeatable=True)
+    return _send_all(client, f"{CLUSTER}/quotas:alter", changes, lambda change: f"the quota of {change['entity']}")
 
 
 def running_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
     """The checkpoint's groups that have members here; their offsets can't be set."""
     rows = client.get_list(f"{CLUSTER}/consumer-groups") if checkpoint.groups else []
     return [
-        row["consumer_group_id"]
+        group_text(row["consumer_group_id"])
         for row in rows
         if row["members_count"] and row["consumer_group_id"] in checkpoint.groups
     ]
@@ -135,24 +186,20 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
         for topic in checkpoint.topics
         for index, copy in enumerate(topic.partitions)
     }
-    problems = []
+    problems: list[str] = []
 
     def commit(own: HttpClient, group: tuple[str, tuple[GroupOffset, ...]]) -> None:
         group_id, committed = group
         kept = [(one, end) for one in committed if (end := ends.get((one.topic, one.partition))) is not None]
-        try:
-            for path, document in (*_commits(segment(group_id), kept), *_queue_restores(segment(group_id), kept)):
+        with _noting_refusal(problems, f"the offsets of group {group_text(group_id)} (`kraft group seek` sets them)"):
+            for path, document in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
                 own.send("POST", path, document, repeatable=True, patient=True)
-        except RequestFailure as failure:
-            if failure.status not in {400, 404, 409, 413}:
-                raise
-            problems.append(printable(f"the offsets of group {group_id}: {failure.message}"))
 
     await in_threads(client, checkpoint.groups.items(), commit)
     return sorted(problems)
 
 
-def _commits(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
     """Paths and bodies; `kept` has the end of each partition's copy."""
     offsets = [
         {
@@ -164,11 +211,11 @@ def _commits(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[
         for one, end in kept
         if one.offset >= 0 and one.queue is None
     ]
-    for some in runs(offsets, ENTRIES_AT_ONCE):
-        yield f"{CLUSTER}/consumer-groups/{group}/offsets:commit", {"offsets": some}
+    for some in runs(offsets, offsets_at_once(group_id)):
+        yield COMMIT.request(group_id, {"offsets": some})
 
 
-def _queue_restores(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
     """As `_commits`, for a share group."""
     partitions: list[dict[str, Any]] = []
     entries_count = 0
@@ -188,7 +235,7 @@ def _queue_restores(group: str, kept: list[tuple[GroupOffset, int]]) -> Iterator
         del partition["has_presets"]
         partitions.append(partition)
         entries_count += 1 + len(queue.unfinished)
-        if entries_count >= ENTRIES_AT_ONCE or index == len(kept) - 1:
+        if entries_count >= offsets_at_once(group_id) or index == len(kept) - 1:
             document = {"partitions": partitions, "has_presets": queue.has_presets}
-            yield f"{CLUSTER}/share-groups/{group}/offsets:restore", document
+            yield QUEUE_RESTORE.request(group_id, document)
             partitions, entries_count = [], 0

@@ -30,7 +30,7 @@ ADOPTION_S = 600.0
 
 
 async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
-    """Returns why the offsets of some groups were not restored."""
+    """Returns a line for each item that was not restored."""
     if checkpoint.token is None or checkpoint.access is None:
         raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
     present = read_cluster_state(client, is_whole=True)
@@ -48,13 +48,13 @@ async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, ch
     schemas = schemas_to_restore(client, checkpoint)
     groups = _without_present_offsets(checkpoint, present)
     _confirm(client, store, groups)
-    await state_restore.restore_access(client, checkpoint.access, present.access)
-    await state_restore.restore_settings(client, checkpoint, present, has_store=True)
+    problems = await state_restore.restore_access(client, checkpoint.access, present.access)
+    problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
     _send(client, "adopt", adoption)
     await topics.write_records()
-    problems = await state_restore.restore_groups(client, groups)
-    state_restore.restore_quotas(client, checkpoint.access, present.access)
+    problems += await state_restore.restore_groups(client, groups)
+    problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, "take-over", newest)
     topics.open()
     try:

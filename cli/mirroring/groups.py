@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from broker.steps import runs
-from cli.client.http_client import CLUSTER, RequestFailure, segment
+from cli.client.http_client import RequestFailure
+from cli.copying.group_requests import COMMIT, QUEUE_RESTORE, offsets_at_once
 from cli.mirroring.feed import Feed
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
@@ -23,7 +24,6 @@ from wire.messages.list_groups import ListedGroup, ListGroupsRequest
 from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 
 GROUPS_AT_ONCE: Final = 100
-OFFSETS_AT_ONCE: Final = 1_000
 REFUSED_PAUSE_S: Final = 5.0
 MANY_GROUPS_SINCE: Final = 8
 GROUP_NOT_EMPTY: Final = 40905
@@ -213,7 +213,7 @@ class GroupCopier:
 
     async def _commit(self, group_id: str, offsets: Mapping[Key, SourceOffset]) -> None:
         try:
-            for some in runs(offsets.items(), OFFSETS_AT_ONCE):
+            for some in runs(offsets.items(), offsets_at_once(group_id)):
                 await self._target.send("POST", *_commit_request(self.groups[group_id], some))
                 self._reached.setdefault(group_id, {}).update((key, one.offset) for key, one in some)
         except Failure as failure:
@@ -233,11 +233,10 @@ def _is_share(group: ListedGroup) -> bool:
     return group.group_type.lower() == "share"
 
 
-def _commit_request(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> tuple[str, dict[str, Any]]:
+def _commit_request(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> tuple[str, Mapping[str, Any]]:
     """The path and the body."""
-    name = segment(group.group_id)
     if group.is_share:
         rows = [{"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets]
-        return f"{CLUSTER}/share-groups/{name}/offsets:restore", {"partitions": rows, "only_forward": True}
+        return QUEUE_RESTORE.request(group.group_id, {"partitions": rows, "only_forward": True})
     rows = [{"topic_name": key[0], "partition_id": key[1], **one._asdict()} for key, one in offsets]
-    return f"{CLUSTER}/consumer-groups/{name}/offsets:commit", {"offsets": rows, "only_forward": True}
+    return COMMIT.request(group.group_id, {"offsets": rows, "only_forward": True})

@@ -52,8 +52,8 @@ def topic(operation: Operation, place: Place = Place.PATH) -> Need:
     return Need(operation, ResourceType.TOPIC, place)
 
 
-def group(operation: Operation) -> Need:
-    return Need(operation, ResourceType.GROUP)
+def group(operation: Operation, place: Place = Place.PATH) -> Need:
+    return Need(operation, ResourceType.GROUP, place)
 
 
 READ_TOPIC: Final = (topic(Operation.READ),)

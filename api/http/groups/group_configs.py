@@ -89,20 +89,20 @@ async def get_config(request: web.Request) -> web.Response:
 
 async def put_config(request: web.Request) -> web.Response:
     group_id, name = _group_id(request), _config_name(request)
-    return await _alter(request, group_id, alteration_to(name, await json_body_of(request, ConfigValue)))
+    return await alter(request, group_id, alteration_to(name, await json_body_of(request, ConfigValue)))
 
 
 async def delete_config(request: web.Request) -> web.Response:
     group_id, name = _group_id(request), _config_name(request)
-    return await _alter(request, group_id, Alteration((ConfigChange(name=name, operation="DELETE"),)))
+    return await alter(request, group_id, Alteration((ConfigChange(name=name, operation="DELETE"),)))
 
 
 async def alter_configs(request: web.Request) -> web.Response:
     group_id = _group_id(request)
-    return await _alter(request, group_id, alteration_of(await json_body_of(request, AlteredConfigs)))
+    return await alter(request, group_id, alteration_of(await json_body_of(request, AlteredConfigs)))
 
 
-async def _alter(request: web.Request, group_id: str, alteration: Alteration) -> web.Response:
+async def alter(request: web.Request, group_id: str, alteration: Alteration) -> web.Response:
     changes, validate_only = alteration
     wanted = AlterGroupConfigsRequest(group_id=group_id, changes=changes, validate_only=validate_only)
     await context_of(request).admin(wanted)

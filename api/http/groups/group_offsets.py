@@ -163,6 +163,12 @@ async def post_commit(request: web.Request) -> web.StreamResponse:
 
 async def _commit(received: GroupRequest) -> web.StreamResponse:
     wanted = await parse_json_body(received.request, GroupOffsetCommit, received.body)
+    offsets = await commit_wanted(received, wanted)
+    return await _offsets_reply(received, {partition: committed.offset for partition, committed in offsets.items()})
+
+
+async def commit_wanted(received: GroupRequest, wanted: GroupOffsetCommit) -> dict[TopicPartition, CommittedOffset]:
+    """Check and commit the offsets of a request; returns those that were committed."""
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     offsets: dict[TopicPartition, CommittedOffset] = {}
     pace = Pace()
@@ -175,10 +181,9 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
             raise bad_request(f"metadata of {one.topic_name}-{one.partition_id} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(one.offset, one.leader_epoch, one.metadata)
     if wanted.only_forward:
-        offsets = await _commit_forward(received, offsets)
-    else:
-        await commit(received, offsets)
-    return await _offsets_reply(received, {one: committed.offset for one, committed in offsets.items()})
+        return await _commit_forward(received, offsets)
+    await commit(received, offsets)
+    return offsets
 
 
 async def _commit_forward(

@@ -2,20 +2,31 @@
 
 from typing import Final
 
-from api.http.access.needs import ALTER_CLUSTER, ALTER_TOPIC, READ_TOPIC, SEE_GROUPS, SEE_TOPIC_CONFIGS, WRITE_TOPIC
+from api.http.access.needs import (
+    ALTER_CLUSTER,
+    ALTER_TOPIC,
+    READ_TOPIC,
+    SEE_GROUPS,
+    SEE_TOPIC_CONFIGS,
+    WRITE_TOPIC,
+    Place,
+    group,
+    topic,
+)
 from api.http.access.quotas import READS, WRITES
 from api.http.cluster import users
-from api.http.copying import batches, state
+from api.http.copying import batches, named_groups, state
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.paths import ABOUT_LEADER
 from api.http.routing.route import Route
+from metadata.access.acls import Operation
 
 _VERIFIER: Final = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "A" * 43 + "=", "server_key": "A" * 43 + "="}
 
 
 def routes() -> list[Route]:
-    return [*_batches(), *_state()]
+    return [*_batches(), *_state(), *_named_groups()]
 
 
 def _batches() -> list[Route]:
@@ -92,5 +103,47 @@ def _state() -> list[Route]:
             example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
             answers={201: users.UserData},
             errors={409: "there is a user of that name"},
+        ),
+    ]
+
+
+def _named_groups() -> list[Route]:
+    read_in_group = (group(Operation.READ, Place.BODY), topic(Operation.READ, Place.BODY))
+    partition = {"topic_name": "orders", "partition_id": 0}
+    return [
+        Route(
+            "POST",
+            CLUSTER + "/consumer-groups:commit",
+            named_groups.post_commit,
+            needs=read_in_group,
+            name="commitKraftNamedGroupOffsets",
+            summary="Do `offsets:commit` for the group that the body names, whose name may be empty or very long.",
+            body=named_groups.NamedOffsetCommit,
+            example={"group_id": "restored-billing", "offsets": [partition | {"offset": 0}]},
+            answers={204: None},
+            errors={409: "the group has members: stop its consumers first"},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/share-groups:restore",
+            named_groups.post_restore,
+            needs=read_in_group,
+            name="restoreKraftNamedShareGroup",
+            summary="Do `offsets:restore` for the share group that the body names, whose name may be very long.",
+            body=named_groups.NamedShareGroupRestore,
+            example={"group_id": "restored-senders", "partitions": [partition | {"next_offset": 0}]},
+            answers={204: None},
+            errors={409: "the group has workers"},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/group-configs:alter",
+            named_groups.post_configs,
+            needs=(group(Operation.ALTER_CONFIGS, Place.BODY),),
+            name="updateKraftNamedGroupConfigs",
+            summary="Do `configs:alter` for the group that the body names, whose name may be too long for a path.",
+            body=named_groups.NamedConfigChanges,
+            example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
+            answers={204: None},
         ),
     ]

@@ -61,16 +61,18 @@ async def at_coordinator(
     makes_topic: bool = False,
     wait_s: float = 0.0,
     not_found: Callable[[str], ApiError] = group_not_found,
+    received: GroupRequest | None = None,
 ) -> web.StreamResponse:
     """Run `work` at the group's coordinator and return its answer.
 
     `is_repeatable`: a repetition does no harm. `makes_topic`: create the offsets topic if it is missing; otherwise
-    raise `not_found` then. `wait_s`: the wait that the client asked for.
+    raise `not_found` then. `wait_s`: the wait that the client asked for. `received`: if the caller has read
+    the body already, because that names the group.
     """
     context = context_of(request)
     check_cluster(context, request)
-    group_id = group_of(request)
-    received = GroupRequest(request, context, group_id, await read_body(request, context.settings))
+    if received is None:
+        received = GroupRequest(request, context, group_of(request), await read_body(request, context.settings))
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
     backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)

@@ -60,8 +60,11 @@ async def post_restore(request: web.Request) -> web.StreamResponse:
 
 
 async def _restore(received: GroupRequest) -> web.StreamResponse:
+    return await restore_wanted(received, await parse_json_body(received.request, ShareGroupRestore, received.body))
+
+
+async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> web.StreamResponse:
     context, group_id = received.context, received.group_id
-    wanted = await parse_json_body(received.request, ShareGroupRestore, received.body)
     check_groups(context.node.image, "a share group")
     if sum(len(one.unfinished) for one in wanted.partitions) > RANGES_MAX:
         raise bad_request(f"these partitions have more than {RANGES_MAX} unfinished ranges: restore fewer at once")

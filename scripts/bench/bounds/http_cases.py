@@ -131,7 +131,7 @@ def _nested(lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str,
 
 def _full(route: Route, lists: Mapping[tuple[str, ...], inspect.ListType], names: tuple[str, ...], count: int) -> bytes:
     items = [_item(lists[names].item_type, names[-1], number) for number in range(count)]
-    beside = {name: value for name, value in route.example.items() if name in {"atomic", "to"}}
+    beside = {name: value for name, value in route.example.items() if name in {"atomic", "to", "group_id"}}
     if route.path.endswith("{cluster_id}/records:batch") and names == ("entries",):
         items = [item | {"partition_id": item["partition_id"] % ATOMIC_PARTITIONS} for item in items]
     if "topic_name" in route.example:

@@ -61,6 +61,10 @@ def _value(name: str, kind: inspect.Type, names: Names) -> Any:
             return _object(kind, names)
         case inspect.LiteralType():
             return kind.values[0]
+        case inspect.StrType() if name == "group_id":
+            return names.group
+        case inspect.StrType() if name == "name":
+            return "consumer.session.timeout.ms"
         case inspect.StrType():
             assert name.startswith("topic"), f"what is a valid {name}?"
             return names.topic
