@@ -105,6 +105,7 @@ class Node:
         """The owner of the node's background tasks; an exception in one of them stops the node."""
         self.machine = machine
         self.clock = machine.clock
+        self.place = machine.place_of(config)
         self.purgatory = AsyncPurgatory(self.loop)
         """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
         self._cluster_image = ClusterImage(identity.cluster_id, post=self.loop.call_soon_threadsafe, on_bug=self.fail)

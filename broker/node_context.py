@@ -17,6 +17,7 @@ from broker.clock import Clock
 from broker.configuration.node_config import NodeConfig
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
+from broker.place.node_place import Place
 from broker.replication.replica import Replica
 from broker.replication.unserved_clients import UnservedClients
 from kraft.background.tasks import Tasks
@@ -34,6 +35,7 @@ class NodeContext(Protocol):
     config: NodeConfig
     machine: Machine
     clock: Clock
+    place: Place
     loop: asyncio.AbstractEventLoop
     tasks: Tasks
     purgatory: AsyncPurgatory

@@ -1,4 +1,4 @@
-"""What nodes ask each other over the peer link for a recovery (S22, V9).
+"""What nodes ask each other over the peer link: for a recovery (S22, V9), and about their directories' places (R6).
 
 Unlike calls between brokers these need no registration. Their first byte distinguishes them from requests to the
 controller. A node of an older release does not know that byte, and refuses them.
@@ -10,6 +10,7 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
+from broker.place.node_place import Placement
 from kraft.errors import OutcomeUnknown
 from kraft.generations import Standing
 from kraft.quorum import MetadataQuorum
@@ -67,10 +68,20 @@ class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
     batch: BatchIdentity | None
 
 
-Question = ListLogs | ListStanding | RunRecovery | BeginGeneration | IdentifyBatch
-Reply = NodeLogs | Standing | RecoveryReport | LeaderBatch | Refused | OutcomeUnknownAnswer
+class AskPlacement(Struct, frozen=True, kw_only=True, tag=True):
+    """Ask a voter whether its directory has moved. With `adopts` it then takes the present place for the right one."""
 
-_Reply = TypeVar("_Reply", NodeLogs, Standing, RecoveryReport, LeaderBatch)
+    adopts: bool = False
+
+
+class PlacementReply(Struct, frozen=True, kw_only=True, tag=True):
+    placement: Placement
+
+
+Question = AskPlacement | ListLogs | ListStanding | RunRecovery | BeginGeneration | IdentifyBatch
+Reply = PlacementReply | NodeLogs | Standing | RecoveryReport | LeaderBatch | Refused | OutcomeUnknownAnswer
+
+_Reply = TypeVar("_Reply", PlacementReply, NodeLogs, Standing, RecoveryReport, LeaderBatch)
 _encoder: Final = msgspec.msgpack.Encoder(uuid_format="bytes")
 
 

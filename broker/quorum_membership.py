@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import dataclasses
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties
 from broker.configuration.node_config import NodeConfig
+from broker.place.node_place import NodePlace
 from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum, RaftQuorum
 from kraft.quorum_config import PeerTls, QuorumConfig
@@ -24,14 +26,15 @@ def quorum_for(
     config: NodeConfig, identity: MetaProperties, formation: Formation | None, image: ClusterImage
 ) -> MetadataQuorum:
     """The quorum member for `config`, not started."""
-    return RaftQuorum(quorum_config_of(config, identity, formation), image)
+    settings = quorum_config_of(config, identity, formation)
+    return RaftQuorum(dataclasses.replace(settings, claims_members=not NodePlace(config).may_be_drill), image)
 
 
 def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Formation | None) -> QuorumConfig:
     """Translate the node's settings to those of `kraft`."""
     tls = config.peer_tls
     election_s = config.quorum_election_timeout_ms / 1000
-    optional = (
+    optional: dict[str, Any] = (
         {} if config.metadata_snapshot_entries is None else {"snapshot_entries": config.metadata_snapshot_entries}
     )
     return QuorumConfig(

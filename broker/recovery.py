@@ -19,11 +19,13 @@ from broker.event_log import logger
 from broker.lost_majority import LostMajority
 from broker.node_context import NodeContext
 from broker.peer_questions import (
+    AskPlacement,
     BeginGeneration,
     IdentifyBatch,
     LeaderBatch,
     ListLogs,
     ListStanding,
+    PlacementReply,
     Question,
     Reply,
     RunRecovery,
@@ -112,6 +114,8 @@ class Recovery:
         match question:
             case ListLogs():
                 return self._own_logs(stops_leading=question.stops_leading)
+            case AskPlacement():
+                return self._placement(adopts=question.adopts)
             case ListStanding():
                 return await self._quorum.standing()
             case IdentifyBatch():
@@ -120,6 +124,15 @@ class Recovery:
                 return await self._lost_majority.begin_generation(question)
             case RunRecovery():
                 return self._earlier_recovery(question.lost) or await self._run(question)
+
+    def _placement(self, *, adopts: bool) -> PlacementReply:
+        reply = PlacementReply(placement=self._node.place.placement)
+        if adopts:
+            try:
+                self._node.place.adopt()
+            except OSError as error:  # the place holds until the node stops, so that uploads can free a full disk
+                logger().warning("place of the directory not recorded", reason=str(error))
+        return reply
 
     def _own_logs(self, *, stops_leading: bool) -> NodeLogs:
         if (registration := self._registration()) is None:

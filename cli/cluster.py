@@ -1,4 +1,4 @@
-"""`kraft cluster`: the version of the cluster's metadata, and the last step of an upgrade."""
+"""`kraft cluster`: the version of the cluster's metadata, the last step of an upgrade, and that of a move."""
 
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from cli.terminal.rendering import print_document
 COMMANDS: Final = {
     "version": ("cli.cluster:version", "Show the metadata version, and which nodes run an older release."),
     "upgrade": ("cli.cluster:upgrade", "Complete an upgrade when all nodes run the new release."),
+    "confirm": ("cli.cluster:confirm", "Let a cluster whose directories have moved use its store again."),
 }
 KEEPING_ADVICE: Final = """\
 The cluster changes neither voters nor replicas by itself until you ask:
@@ -24,7 +25,7 @@ PATH: Final = f"{CLUSTER}/metadata-version"
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def cluster() -> None:
-    """Complete an upgrade of all nodes."""
+    """Complete an upgrade of all nodes, or a move of their directories."""
 
 
 @command(only_prints=True)
@@ -57,6 +58,22 @@ def upgrade() -> None:
         found = _read(client)
         invocation.notice(KEEPING_ADVICE)
     print_document(invocation, found, [state_text(found)])
+
+
+@command()
+def confirm() -> None:
+    """Confirm that this cluster is no copy, after the directories of all its voters were moved or restored.
+
+    Until then it serves reads and writes, but changes nothing in its store and frees no disk. Never confirm a copy
+    whose original may run again: the copy would then delete the original's records in the store.
+    """
+    invocation = current()
+    client = HttpClient.of(invocation)
+    if invocation.may_ask:
+        invocation.confirm(f"Is the cluster at {client.server} the only copy that will ever use its store again?")
+    had_moved = client.request("POST", f"{CLUSTER}/remote-storage:confirm", repeatable=True).document()["had_moved"]
+    text = "Confirmed: the cluster uses its store again." if had_moved else "The cluster needed no confirmation."
+    print_document(invocation, {"had_moved": had_moved}, [text])
 
 
 def _warn_of_tokens(client: HttpClient, version: int) -> None:

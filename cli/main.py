@@ -40,7 +40,7 @@ COMMANDS = {
     "acl": ("cli.acl:acl_group", "Say who may read, write and change what."),
     "quota": ("cli.quota:quota", "Limit what users, applications and addresses may use."),
     "client-config": ("cli.client_config:client_config", "Print the settings that an application needs."),
-    "cluster": ("cli.cluster:cluster", "Complete an upgrade of all nodes."),
+    "cluster": ("cli.cluster:cluster", "Complete an upgrade of all nodes, or a move of their directories."),
     "log": ("cli.log:log", "Inspect partition files on disk."),
     "shims": ("cli.shims:shims", "Kafka's command names, for existing scripts."),
 }

@@ -57,6 +57,9 @@ class QuorumConfig:
     """Where other nodes reach this one, if that is neither its entry in `voters` nor `listen`."""
     may_vote: bool = True
     """Whether the leader may make this node a voter."""
+    claims_members: bool = True
+    """Whether its hello says that the dialed node is a member of its quorum, which can stop that node (V14). A copy
+    for a drill must not, since another cluster may run at the addresses that it remembers."""
 
     election_timeout_min_s: float = 0.4
     """Also how long a voter ignores candidates after contact with a leader."""

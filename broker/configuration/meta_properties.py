@@ -56,7 +56,7 @@ def id_to_text(value: uuid.UUID) -> str:
 def read_meta_properties(directory: Path) -> MetaProperties | None:
     """The directory's identity; None if it is not formatted. Raises ConfigError if it can't be read."""
     path = directory / META_PROPERTIES
-    if (found := _read(path)) is None:
+    if (found := read_properties(path)) is None:
         return None
     if found.get("version", "1") != "1":
         raise ConfigError(
@@ -83,7 +83,7 @@ def write_meta_properties(directory: Path, identity: MetaProperties) -> None:
         f"node.id={identity.node_id}",
         f"directory.id={id_to_text(identity.directory_id)}",
     ]
-    _write(directory / META_PROPERTIES, "Identity of this data directory; never edit or copy it.", lines)
+    write_properties(directory / META_PROPERTIES, "Identity of this data directory; never edit or copy it.", lines)
 
 
 def name_journal(directory: Path, identity: MetaProperties) -> None:
@@ -128,7 +128,7 @@ def identify_directory(path: Path, *, cluster_id: str, node_id: int) -> uuid.UUI
 def read_formation(directory: Path) -> Formation | None:
     """The first voters; None if the directory does not belong to the cluster's formation."""
     path = directory / FORMATION_PROPERTIES
-    if (found := _read(path)) is None:
+    if (found := read_properties(path)) is None:
         return None
     voters = {}
     for key, value in found.items():
@@ -145,7 +145,7 @@ def write_formation(directory: Path, formation: Formation) -> None:
     lines = [f"cluster.id={formation.cluster_id}"]
     for node_id, directory_id in sorted(formation.voter_directories.items()):
         lines.append(f"{_VOTER_PREFIX}{node_id}{_VOTER_SUFFIX}={id_to_text(directory_id)}")
-    _write(
+    write_properties(
         directory / FORMATION_PROPERTIES, "The first voters of the cluster; read until the quorum knows them.", lines
     )
 
@@ -170,7 +170,8 @@ def format_directory(
     return identity
 
 
-def _read(path: Path) -> dict[str, str] | None:
+def read_properties(path: Path) -> dict[str, str] | None:
+    """The settings in a file; None if it does not exist. Raises ConfigError."""
     try:
         text = path.read_text(encoding="utf-8")
     except FileNotFoundError:
@@ -193,7 +194,8 @@ def _read_id(text: str, key: str, path: Path) -> uuid.UUID:
         raise ConfigError(f"{path}: {key}={text} is no id of 22 characters; restore the file from a backup") from None
 
 
-def _write(path: Path, title: str, lines: list[str]) -> None:
+def write_properties(path: Path, title: str, lines: list[str]) -> None:
+    """Replace a file atomically and durably; raises OSError."""
     temporary = path.with_name(path.name + ".tmp")
     with temporary.open("w", encoding="utf-8") as file:
         file.write("\n".join([f"# {title}", *lines, ""]))

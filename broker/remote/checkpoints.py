@@ -25,6 +25,7 @@ from broker.copying.cluster_state import cluster_state, offsets_in
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.all_offsets import OffsetsByGroup, collect_all_offsets
+from broker.place.node_place import Placement
 from broker.remote import completeness
 from broker.remote.completeness import AwaitStableOffsets, Tails
 from broker.remote.context import Key, RemoteContext
@@ -188,7 +189,7 @@ class Checkpoints:
             await asyncio.to_thread(store.make_folder)
         await ownership.look()
         remote = context.image.remote
-        if ownership.newest is None and not remote.has_records:
+        if ownership.newest is None and not remote.has_records and ownership.places.placement is Placement.SAME:
             await self._claim(1 if remote.checkpoint is None else remote.checkpoint.number + 1)
         elif (obstacle := ownership.obstacle) is not None:
             raise StoreError(obstacle)

@@ -73,7 +73,7 @@ class ForgottenRecords:
         if log.config.is_tiered:
             return stored.has_records
         # The copy of a compacted log follows the log's own retention a little later, which is no sign of a loss.
-        return log.config.remote_storage_enable and self._ownership.is_owner
+        return log.config.remote_storage_enable and self._ownership.has_token
 
     def check_readable(self, log: PartitionLog) -> None:
         """Raise StoreUnavailableError if records before the log's start may exist that the metadata does not name."""
@@ -109,7 +109,7 @@ class ForgottenRecords:
                 doubt.failure = str(error)
             return
         is_own = ownership.newest is not None and ownership.newest.cluster_id == image.cluster_id
-        self._has_forgotten_store = is_own and ownership.token is not None and not ownership.is_owner
+        self._has_forgotten_store = is_own and ownership.token is not None and not ownership.has_token
         for doubts in steps.runs(list(self._doubts.values()), CHECKS_AT_ONCE):
             await steps.gather(self._check(doubt) for doubt in doubts)
 

@@ -2,6 +2,7 @@
 
 Invariant (R3): a node uploads, frees its disk and sweeps only if that held at its last look. So a new cluster, an old
 copy of the data folders, a changed URL and a folder that is not shared change nothing in a store, and lose nothing.
+A copy that has the newest token is kept out by `places.py` (R6).
 """
 
 import asyncio
@@ -14,7 +15,9 @@ from archive.checkpoints import CheckpointHead, checkpoint_numbers, read_checkpo
 from archive.store import Store, StoreError
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from broker.place.node_place import Placement
 from broker.remote.context import RemoteContext
+from broker.remote.places import Places
 from kraft.background.backoff import Backoff, wait_for_event
 from metadata.remote.remote_changes import SeeStore
 from metadata.remote.remote_state import CheckpointToken
@@ -32,6 +35,7 @@ class Ownership:
     def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
         self.newest: CheckpointHead | None = None
         """None if the store was empty at the last look that had a result."""
+        self.places = Places(context.node)
         self._context = context
         self._on_owned = on_owned
         self._store: Store | None = None
@@ -59,12 +63,20 @@ class Ownership:
 
     @property
     def is_owner(self) -> bool:
+        """Whether this node may upload, delete in the store and free its disks."""
+        return self.has_token and self.places.placement is Placement.SAME
+
+    @property
+    def has_token(self) -> bool:
+        """Whether the metadata knows the store's newest checkpoint, as that of a copy may too."""
         remote, token = self._context.image.remote, self.token
         return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
 
     async def look(self) -> None:
         """Find the newest checkpoint; raises StoreError."""
         async with self._looking:
+            if self.places.placement is not Placement.SAME:
+                await self.places.check()
             try:
                 await self._look()
             except StoreError as error:
@@ -79,7 +91,7 @@ class Ownership:
                 numbers = await checkpoint_numbers(store)
                 if not numbers:
                     self.newest = None
-                elif not (self.newest is not None and self.newest.number == numbers[-1] and self.is_owner):
+                elif not (self.newest is not None and self.newest.number == numbers[-1] and self.has_token):
                     self.newest = await read_checkpoint_head(store, numbers[-1])
         except TimeoutError:
             raise StoreError(f"{store.url} does not answer within {LOOK_TIMEOUT_S:g} s") from None
@@ -100,6 +112,8 @@ class Ownership:
             if not is_used():
                 await wait_for_event(self._is_due, None)
                 continue
+            if self.places.placement is Placement.SAME:
+                await self.places.check()  # the voters of a node that stays may be replaced by copies
             if await self.confirm():
                 self._doubted_since_s = None
                 backoff.reset()
@@ -144,6 +158,12 @@ class Ownership:
         """Why the node does not use the store, and what to do; None if it does."""
         if self._failure is not None or self.is_owner:
             return self._failure
+        # Only these two stores could be used after a confirmation. For any other, the advice about the store helps.
+        is_usable = self.has_token or (self.newest is None and not self._context.image.remote.has_records)
+        misplaced = self.places.obstacle(self.store.url) if is_usable else None
+        return misplaced or self._token_obstacle()
+
+    def _token_obstacle(self) -> str:
         image, url, newest = self._context.image, self.store.url, self.newest
         if newest is None and not image.remote.has_records:
             return f"{url} has no checkpoint of the controller yet: check that all nodes have the same, shared store"

@@ -140,6 +140,7 @@ class TakeOver:
         ]
         if lacking:
             raise StoreConflictError(f"the sweep would delete {', '.join(lacking[:10])}: restore these topics first")
+        await self._ownership.places.confirm()  # a take-over says no less than `kraft cluster confirm`
         number = checkpoint.number + 1
         token = await announce(context, number)
         own = replace(checkpoint, number=number, token=token, cluster_id=image.cluster_id, quorum_id=image.quorum_id)

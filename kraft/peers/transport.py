@@ -321,6 +321,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     def own_hello(self, dialed: int | None = None) -> Hello:
         """This node's hello; `dialed` is the node that it is for, if this node opens the link."""
+        is_claimed = dialed is not None and self._config.claims_members and self._addresses.known(dialed)
         return Hello(
             protocol="kraft-peer",
             version=PROTOCOL_VERSION,
@@ -330,7 +331,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             directory_id=self._config.directory_id.bytes,
             voters=tuple(sorted(self._config.voters)),
             introduction=self._introduction,
-            claimed_ids=(dialed,) if dialed is not None and self._addresses.known(dialed) else (),
+            claimed_ids=(dialed,) if dialed is not None and is_claimed else (),
         )
 
     def refusal_of(self, connection: PeerConnection, hello: Hello) -> Refusal | None:

@@ -73,6 +73,7 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
     await until(lambda: site.stored().end_offset > 10)
     longer = await copy_directories(site, tmp_path / "longer")
     await put_back(site, older)
+    await run_advice(kraft, site, "cluster confirm")
     await write_each(site, b"stored", 3)
     await site.checkpoint()
     stored = await site.read()

@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, NoReturn
 
 from broker.machine import Machine
+from broker.place.node_place import Placement
 from logstore.storage import Bytes
 from tests.logstore.simulated_storage import SimulatedFile, SimulatedStorage
 from tests.simulation.virtual_loop import CURRENT_PROCESS, MACHINE_EPOCH_MS, ProcessDeath, VirtualLoop
@@ -188,6 +189,18 @@ class Threads(Executor):
         """Without effect."""
 
 
+class SimulatedPlace:
+    """The place of a node's directory. Set `placement` to MOVED for a directory that is a copy."""
+
+    placement = Placement.NEW
+
+    def adopt(self) -> None:
+        self.placement = Placement.SAME
+
+    def join_copy(self) -> None:
+        self.placement = Placement.MOVED
+
+
 class SimulatedMachine:
     """The part of a node that survives its processes."""
 
@@ -205,6 +218,7 @@ class SimulatedMachine:
         self.drawn_ids: set[uuid.UUID] = set()
         """The ids that processes drew while they ran on this log directory, their incarnation ids among them."""
         self.directory_id = self._new_id()
+        self.place = SimulatedPlace()
 
     def ports(self, quorum_for: Any, store: Any = None) -> Machine:
         threads = Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s))
@@ -212,6 +226,7 @@ class SimulatedMachine:
             clock=self.clock,
             storage=lambda: self.disk,
             identify_directory=self._identify,
+            place_of=lambda _config: self.place,
             threads=lambda _count, _name: threads,
             job_threads=lambda _count, _name: threads,
             new_id=self._new_id,

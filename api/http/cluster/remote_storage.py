@@ -1,4 +1,4 @@
-"""The cluster's store: a checkpoint now, and the two steps of a take-over. No request names a path or a URL."""
+"""The cluster's store: a checkpoint now, a confirmation, and the steps of a take-over. No request names a URL."""
 
 from __future__ import annotations
 
@@ -77,6 +77,11 @@ class OwnershipData(Answer, tag_field="kind", tag="KraftStoreOwnership"):
     """The first one with this cluster's token."""
 
 
+class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
+    had_moved: bool
+    """False if the cluster needed no confirmation."""
+
+
 async def post_checkpoint(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
@@ -85,6 +90,16 @@ async def post_checkpoint(request: web.Request) -> web.Response:
     with audited({"change": "write a checkpoint"}):
         written = await context.node.remote.service.checkpoints.write_now()
     return json_reply(CheckpointData(**structs.asdict(written)))
+
+
+async def post_confirmation(request: web.Request) -> web.Response:
+    context = context_of(request)
+    check_cluster(context, request)
+    ownership = context.node.remote.service.ownership
+    with audited({"change": "confirm the places of the directories"}):
+        had_moved = await ownership.places.confirm()
+    ownership.look_soon()
+    return json_reply(ConfirmationData(had_moved=had_moved))
 
 
 async def post_adoption(request: web.Request) -> web.Response:

@@ -26,6 +26,16 @@ def routes() -> list[Route]:
         ),
         Route(
             "POST",
+            CLUSTER + "/remote-storage:confirm",
+            remote_storage.post_confirmation,
+            needs=ALTER_CLUSTER,
+            name="confirmKraftPlaces",
+            summary="Confirm that a cluster whose directories have moved is no copy, so that it uses its store again.",
+            about="This is `kraft cluster confirm`. A copy that is confirmed can delete the records of its original.",
+            answers={200: remote_storage.ConfirmationData},
+        ),
+        Route(
+            "POST",
             CLUSTER + "/remote-storage:adopt",
             remote_storage.post_adoption,
             needs=ALTER_CLUSTER,

@@ -1,0 +1,1 @@
+"""Where the directory of a node is, and whether it was copied or moved there."""

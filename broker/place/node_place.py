@@ -1,0 +1,101 @@
+"""The place of a node's directory, and the file `place.properties`, by which a node notices that it is a copy (R6).
+
+A copy has all ids and tokens of its original, so only the file system can show the difference. The place consists of
+the real paths of the node's directory and its metadata directory, and of the inode of `meta.properties`, a file that is
+never replaced. Host names and device numbers are left out, because they change when a container or a machine restarts.
+
+A copy of a whole disk that is mounted at the same path has the same place, and passes for the original.
+"""
+
+import contextlib
+import fcntl
+import os
+from enum import IntEnum
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, Protocol
+
+from broker.configuration.meta_properties import META_PROPERTIES, read_properties, write_properties
+from broker.configuration.node_config import NodeConfig
+
+PLACE_PROPERTIES: Final = "place.properties"
+_FS_IOC_GETVERSION: Final = 0x80087601
+_ELSEWHERE: Final = "elsewhere"
+"""The recorded place of a node that has joined a copy. No directory has this place."""
+
+
+class Placement(IntEnum):
+    """Where a node's directory is, compared with where it has used the store. The numbers are sent to other nodes."""
+
+    NEW = 0
+    """It has never used the store, so its place is no evidence."""
+    SAME = 1
+    MOVED = 2
+
+
+class Place(Protocol):
+    """The place of one node. After an OSError a change still holds until the process ends."""
+
+    @property
+    def placement(self) -> Placement: ...
+
+    def adopt(self) -> None:
+        """Record the present place as the one in which this node uses the store; raises OSError."""
+
+    def join_copy(self) -> None:
+        """Record that this new node belongs to a moved cluster, so that it counts as MOVED too; raises OSError."""
+
+
+class NodePlace:
+    """The `Place` of a real directory. A directory without a record gets one, with its present place."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        """Raises ConfigError if the file can't be read."""
+        self._path = config.node_directory / PLACE_PROPERTIES
+        self._stored = read_properties(self._path) or {}
+        self._present = {"place": _place_of(config), "address": "{}:{}".format(*config.advertised_peer)}
+        self._record = {**self._present, "has.used.store": "false", **self._stored}
+        if not self.may_be_drill and self.placement is not Placement.MOVED:
+            with contextlib.suppress(OSError):  # a node with a full disk must start, and `adopt` tries again
+                self._store(self._present)
+
+    @property
+    def placement(self) -> Placement:
+        if self._record["has.used.store"] != "true":
+            return Placement.NEW
+        return Placement.SAME if self._record["place"] == self._present["place"] else Placement.MOVED
+
+    @property
+    def may_be_drill(self) -> bool:
+        """Whether both place and address have changed, as they must for a copy that runs beside a living node."""
+        return all(self._record[key] != value for key, value in self._present.items())
+
+    def adopt(self) -> None:
+        self._store({**self._present, "has.used.store": "true"})
+
+    def join_copy(self) -> None:
+        self._store({"place": _ELSEWHERE, "has.used.store": "true"})
+
+    def _store(self, changes: dict[str, str]) -> None:
+        self._record = self._record | changes
+        if self._record != self._stored:
+            lines = [f"{key}={value}" for key, value in self._record.items()]
+            write_properties(self._path, "Where this directory was last used; a copy of it notices that.", lines)
+            self._stored = self._record
+
+
+def _place_of(config: NodeConfig) -> str:
+    paths = [os.path.realpath(directory) for directory in (config.node_directory, config.metadata_directory)]
+    return sha256(ascii((paths, _inode_of(config.node_directory / META_PROPERTIES))).encode()).hexdigest()[:32]
+
+
+def _inode_of(path: Path) -> tuple[int, bytes]:
+    """The number and the generation of a file's inode, each as far as it is known.
+
+    Two new disks give their first files the same numbers, but ext4, XFS and others give them different generations.
+    """
+    number, generation = 0, b""
+    with contextlib.suppress(OSError), path.open("rb") as file:
+        number = os.fstat(file.fileno()).st_ino
+        generation = fcntl.ioctl(file, _FS_IOC_GETVERSION, bytes(8))
+    return number, generation

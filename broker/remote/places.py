@@ -1,0 +1,111 @@
+"""Keeps a copy of the cluster's directories from changing the store of its original (R6).
+
+A copy that starts while the original is stopped has the newest token, so `ownership.py` alone would let it delete the
+original's records. Therefore a node also needs a running voter whose directory is where it was. If there is one, the
+node belongs to the original, and adopts its own place. If the voters that have used the store have all moved, only an
+operator knows whether this is a copy, or the original on new disks.
+
+Nodes ask over the peer link. A call between brokers would not do: a copy has the secret and the listeners of the
+original in its metadata, and would get its answers from the living nodes.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection
+from typing import Final
+
+from broker.event_log import logger
+from broker.node_context import NodeContext
+from broker.peer_questions import AskPlacement, PlacementReply, ask
+from broker.place.node_place import Placement
+from kraft.errors import OutcomeUnknown, PeerUnavailable
+from wire.errors import ErrorCode, RefusedError
+
+CONFIRM_COMMAND: Final = "kraft cluster confirm"
+ASK_TIMEOUT_S: Final = 1.0
+CONFIRM_TIMEOUT_S: Final = 10.0
+
+
+def cluster_placement(answers: Collection[Placement], *, voters_count: int) -> Placement:
+    """Judge the cluster by the answers of its running voters; NEW means that they are too few to decide.
+
+    A voter that has never used the store vouches for nothing, or an empty node could turn a copy into the original.
+    But if a majority answers and none has used the store, the cluster is where it begins to use it.
+    """
+    if Placement.SAME in answers:
+        return Placement.SAME
+    if Placement.MOVED in answers:
+        return Placement.MOVED
+    return Placement.SAME if 2 * len(answers) > voters_count else Placement.NEW
+
+
+class Places:
+    """What one node knows about the places of the voters."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.placement = Placement.NEW
+        """Of the cluster, by the last check that had a result. The node may change the store only if it is SAME."""
+        self._node = node
+
+    async def check(self) -> None:
+        """Find the cluster's placement. A voter that is in its place needs to ask no other node."""
+        node = self._node
+        if not node.quorum.last_applied:
+            return  # the first image can arrive while the quorum starts, and before it has a status
+        voter_ids = node.quorum.status().voter_ids
+        if node.broker_id in voter_ids and node.place.placement is Placement.SAME:
+            answers = [Placement.SAME]
+        else:
+            answers = await self._ask(voter_ids, AskPlacement(), ASK_TIMEOUT_S)
+        placement = cluster_placement(answers, voters_count=len(voter_ids))
+        if placement is Placement.SAME:
+            _record(node.place.adopt)
+        elif placement is Placement.MOVED and node.place.placement is Placement.NEW:
+            _record(node.place.join_copy)
+        if placement is not Placement.NEW:
+            self.placement = placement
+
+    async def confirm(self) -> bool:
+        """Have the running voters adopt their places, and return whether the cluster had moved; raises RefusedError.
+
+        A single voter is enough: the other nodes follow it at their next check.
+        """
+        voter_ids = self._node.quorum.status().voter_ids
+        answers = await self._ask(voter_ids, AskPlacement(adopts=True), CONFIRM_TIMEOUT_S)
+        if not answers:
+            reason = f"none of the voters {voter_ids} answers: start one of them, and try again"
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
+        await self.check()
+        return cluster_placement(answers, voters_count=len(voter_ids)) is Placement.MOVED
+
+    async def _ask(self, voter_ids: Collection[int], question: AskPlacement, timeout_s: float) -> list[Placement]:
+        async def ask_voter(voter_id: int) -> Placement | None:
+            try:
+                reply = await ask(self._node.quorum, voter_id, question, PlacementReply, timeout_s=timeout_s)
+            except (PeerUnavailable, OutcomeUnknown):
+                return None
+            except RefusedError as refused:  # an older release does not know the question, and has recorded no place
+                is_older = refused.code in (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REQUEST)
+                return Placement.NEW if is_older else None
+            return reply.placement
+
+        return [answer for answer in await asyncio.gather(*map(ask_voter, voter_ids)) if answer is not None]
+
+    def obstacle(self, url: str) -> str | None:
+        """Why the node may not change the store, and what to do; None if it may."""
+        if self.placement is Placement.NEW:
+            return "no voter has yet said whether its directory is still in its place: start the voters"
+        if self.placement is Placement.SAME:
+            return None
+        return (
+            "the directories of all running voters are in another place than before, so this may be a copy of the "
+            f"cluster, which must not change the original's records in {url}. If they were moved or restored, and no "
+            f"other copy will run again, run `{CONFIRM_COMMAND}`"
+        )
+
+
+def _record(change: Callable[[], None]) -> None:
+    """A full disk must not keep the node from the store, since uploads are what frees that disk."""
+    try:
+        change()
+    except OSError as error:
+        logger().warning("place of the directory not recorded", reason=str(error))
