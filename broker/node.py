@@ -186,6 +186,7 @@ class Node:
             Part("log comparisons", run=self._reconciler.comparisons.run),
             Part("handover from full disks", run=self._full_disks.run),
             Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
+            Part("commits beyond cuts", run=self.coordinators.cut_watch.run),
             Part("calls between brokers", self.calls.on_image_change, close=self.calls.close),
             Part("transactions", self.transactions.on_image_change, self.transactions.run, self.transactions.close),
             Part("hanging transactions", self.hanging_watch.on_image_change, self.hanging_watch.run),
@@ -267,6 +268,7 @@ class Node:
             session=self._session,
             report=self.condition.report,
             missing_replicas=self._reconciler.missing_replicas,
+            shortened_replicas=lambda: self._directories.shortened_partitions(self._reconciler.config_of),
             has_no_disk=lambda: self._directories.all_offline,
             on_registered=self._reconciler.on_registered,
             on_reported=self._reconciler.reconcile_soon,
@@ -349,6 +351,7 @@ class Node:
             self._session,
             hanging_transactions=lambda: self.hanging_watch.summary,
             queues=lambda: self.shares.troubles,
+            moved_groups=lambda: self.coordinators.cut_watch.moved_groups(),  # noqa: PLW0108 - it is built later
             full_disks=self._directories.space.full_disks,
             disk_percent=self._directories.fullest_percent,
             set_aside=lambda: self._directories.set_aside,

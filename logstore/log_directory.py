@@ -73,6 +73,8 @@ class LogDirectory:
         self.path = path = path.rstrip("/") or "/"
         self.defaults = defaults if defaults is not None else LogConfig()
         self.logs: dict[PartitionKey, PartitionLog] = {}
+        self.shortened_logs: frozenset[PartitionKey] = frozenset()
+        """The logs that ended below their checkpointed high watermark when they were opened."""
         self.missing_logs: tuple[PartitionKey, ...] = ()
         """Logs that have synced records according to the checkpoints, but no folder (S18)."""
         self.was_clean_shutdown = False
@@ -169,6 +171,9 @@ class LogDirectory:
         self.missing_logs = tuple(key for key, point in points.items() if point.offset and key not in self.logs)
         self._checkpoints.keys = frozenset({*points, *start_offsets, *high_watermarks, *(clean_ends or ())})
         self._begin_unclean(names)
+        self.shortened_logs = frozenset(
+            key for key, log in self.logs.items() if log.log_end_offset < high_watermarks.get(key, 0)
+        )
 
     def _note_last_change(self, names: list[str]) -> None:
         """Note the modification times of this directory's files as times that the wall clock has shown."""

@@ -118,6 +118,21 @@ class Unserved(Struct, frozen=True, kw_only=True):
     """How many partitions or coordinators fail their clients; `reason` is that of the first."""
 
 
+class MovedGroup(Struct, frozen=True):
+    """A consumer group whose commit was moved back to the cut of a log, with the first such move (G4)."""
+
+    group_id: bounds.RequestedNameField
+    partition: bounds.RequestedNameField
+    from_offset: int
+    to_offset: int
+    has_more: bool = False
+    """Commits of other partitions were moved too."""
+
+
+MOVED_NAMED_MAX: Final = 100
+MovedGroups = Annotated[tuple[MovedGroup, ...], Meta(max_length=MOVED_NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -133,6 +148,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     full_disks: FullDisks | UnsetType = UNSET
     """Left out if there are none, and before metadata version 4."""
     queues: QueueTroubles | UnsetType = UNSET
+    moved_groups: MovedGroups | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
     unserved: Unserved | UnsetType = UNSET
@@ -156,6 +172,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     """Brokers whose log directories are all offline."""
     hanging_transactions: HangingByCause = ()
     queues: QueueTroubles | UnsetType = UNSET
+    moved_groups: MovedGroups | UnsetType = UNSET
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -205,11 +222,13 @@ def troubles_of(
         if other in running
     }
     overwhelmed = (by for by, report in reports.items() if is_overwhelmed(report))
+    moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
     return ClusterTroubles(
         cut_links=tuple(sorted(cut)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
+        moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

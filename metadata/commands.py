@@ -187,6 +187,7 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
 
     `refused` holds the refusals that the controller made itself, for the answer. A given throttle becomes the cluster's
     if any partition changes. `automatic`: the cluster itself starts or cancels these moves; from metadata version 4 on.
+    `is_cut`: the logs of these partitions have become shorter; from metadata version 5 on (G4).
     """
 
     cause: Annotated[str, Meta(max_length=128)]
@@ -194,6 +195,7 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
     refused: Annotated[tuple[PartitionRefusal, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)] = ()
     replication_throttle_bytes_per_s: bounds.BytesPerSecondField | None = None
     automatic: MoveCause | UnsetType = UNSET
+    is_cut: bool | UnsetType = UNSET
 
 
 class MarkBroker(_Command, frozen=True, kw_only=True):

@@ -155,6 +155,15 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """It was created with `default.replication.factor=-1`, and gets more replicas as the cluster grows."""
     automatic_moves: Mapping[bounds.CountField, MoveCause] | UnsetType = UNSET
     """By partition, why the cluster has begun its reassignment. Both fields are from metadata version 4 on."""
+    cut_epochs: Mapping[bounds.CountField, tuple[bounds.EpochField, ...]] | UnsetType = UNSET
+    """By partition, the leader epochs before which its log may have lost committed records, oldest first.
+
+    From metadata version 5 on; `metadata/applying/cut_entries.py` says which events count (G4).
+    """
+
+    def cuts_of(self, partition: int) -> tuple[int, ...]:
+        """The partition's entry in `cut_epochs`; empty if its log was never cut."""
+        return () if isinstance(self.cut_epochs, UnsetType) else self.cut_epochs.get(partition, ())
 
     def unclean_epoch(self, partition: int) -> int:
         """The partition's entry in `unclean_epochs`, or -1."""

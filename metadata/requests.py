@@ -200,11 +200,14 @@ class LostReplicasRequest(_Request, frozen=True, kw_only=True):
 
     `DAMAGED`: records below the recovery point can't be read; a partition without another replica keeps it. `MISSING`:
     the replica's directory is gone or offline. `replicas`: (topic id, partition) pairs.
+
+    `SHORTENED`, from metadata version 5 on: the log may end earlier than before the broker's start. The replica stays
+    what it is, and the partition gets a cut if it may lead next (G4).
     """
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
-    loss: Literal["DAMAGED", "MISSING"]
+    loss: Literal["DAMAGED", "MISSING", "SHORTENED"]
     replicas: Annotated[
         tuple[tuple[UUID, bounds.PartitionIndexField], ...],
         Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND),

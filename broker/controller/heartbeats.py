@@ -21,7 +21,7 @@ from kraft.status import RoleChange
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
-from metadata.image import Image
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
 from metadata.requests import Heartbeat, LostReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -31,7 +31,7 @@ LOST_REPLICAS_PER_REQUEST: Final = 1_000
 UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 WORTH_NO_LOG: Final = frozenset({ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER})
 
-Loss = Literal["DAMAGED", "MISSING"]
+Loss = Literal["DAMAGED", "MISSING", "SHORTENED"]
 Replicas = Iterable[tuple[UUID, int]]
 
 
@@ -52,9 +52,11 @@ class Heartbeats:
         on_reported: Callable[[Replicas], None],
         on_answer: Callable[[HeartbeatAnswer], None],
         on_silence: Callable[[], None],
+        shortened_replicas: Callable[[], Replicas] = tuple,
     ) -> None:
         """`missing_replicas`: those assigned to this broker without a folder on disk. `has_no_disk`: whether all log
-        directories have failed, so that the controller must fence this broker (S19).
+        directories have failed, so that the controller must fence this broker (S19). `shortened_replicas`: those
+        whose logs may have lost committed records while this broker was down (G4).
 
         `on_registered(broker_epoch)` is called after the registration is applied and losses are reported, `on_reported`
         with replicas on which the controller no longer counts, `on_silence` repeatedly while `session` is expired.
@@ -67,6 +69,7 @@ class Heartbeats:
         self._interval_s = node.config.broker_heartbeat_interval_ms / 1000
         self._node = node
         self._missing_replicas = missing_replicas
+        self._shortened_replicas = shortened_replicas
         self._has_no_disk = has_no_disk
         self._on_registered = on_registered
         self._on_reported = on_reported
@@ -151,6 +154,8 @@ class Heartbeats:
             )
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
+        if not proofs.has_registered and self._node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+            self._unreported += [("SHORTENED", replica) for replica in self._shortened_replicas()]
         await self._report_losses(mine.epoch)
         proofs.on_registered(mine.epoch, self._node.image)
         self.broker_epoch = mine.epoch

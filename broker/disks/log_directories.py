@@ -260,6 +260,19 @@ class LogDirectories:
         """The logs of all partitions."""
         return [log for directory in self._directories for log in directory.logs.values()]
 
+    def shortened_partitions(self, config_of: Callable[[UUID, str], LogConfig]) -> list[tuple[UUID, int]]:
+        """The partitions whose logs may have lost committed records while this node was down (G4).
+
+        Either the folder is an older copy, or the node has crashed and the topic counts records before they are synced.
+        """
+        return [
+            key
+            for directory in self._directories
+            for key, log in directory.logs.items()
+            if key in directory.shortened_logs
+            or not (directory.was_clean_shutdown or config_of(log.topic_id, log.topic_name).syncs_every_append)
+        ]
+
     def vanished_partitions(self) -> list[tuple[UUID, int]]:
         """Partitions that had records here and whose folder is missing (S18)."""
         return [key for directory in self._directories for key in directory.missing_logs if key not in self._homes]

@@ -34,11 +34,14 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
 
     shards, pace = groups.shards(), Pace()
     offsets: OffsetsByGroup = {}
-    for group in [group for shard in shards for group in shard.groups.values()]:
+    for shard, group in [(owner, group) for owner in shards for group in owner.groups.values()]:
         if isinstance(group, ShareGroup):
             if copies := list(copies_of(group)):
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
+            if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):  # a copy knows no cuts (G4)
+                reason = f"the offsets of group {group.group_id!r} are being checked, since a log was cut: try again"
+                raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, reason)
             offsets[group.group_id] = [GroupOffset(*one, at.offset, at.metadata) for one, at in group.offsets]
         await pace.pause_if_due()
     return CoordinatedOffsets([shard.replica.partition for shard in shards if shard.leads], offsets)

@@ -5,7 +5,7 @@ It takes requests, log records and the time, and puts answers, records and deadl
 protocol, and `offsets` those of committed offsets. Errors are Kafka's. Invariant: one id is one group of one kind.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
@@ -15,6 +15,7 @@ from broker.groups.consumer import classic_members
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.consumer.requests import ConsumerRequests
 from broker.groups.context import GroupContext
+from broker.groups.cuts import Cut
 from broker.groups.group import Group, GroupState
 from broker.groups.kind import KindRecord, kind_record
 from broker.groups.kinds import KINDS, read_kind_record
@@ -108,6 +109,23 @@ class GroupCoordinator:
         if isinstance(group := self.groups.get(group_id), ClassicGroup):
             group.cancel_call(call, now)
             self.offsets.remove_if_unused(group)
+
+    # ---- cuts of logs
+
+    def move_to_cuts(self, group_id: str, cut_offsets: Mapping[Cut, int], now: Now) -> None:
+        """Move the group's commits back to those of these cuts that they are older than, and remove its members (G4).
+
+        A member's position may lie beyond the cut even if its commit does not. A removed member can't commit that
+        position. It joins again by itself, and starts at the committed offsets.
+        """
+        outdated = self.offsets.outdated(group_id, list(self.offsets.committed(group_id).by_topic))
+        cuts = {partition: (cut, cut_offsets[cut]) for partition, cut in outdated.items() if cut in cut_offsets}
+        if not cuts or (group := self.offsets.existing_group(group_id)) is None:
+            return
+        # The removal comes first in the log. Else a new coordinator could find the members, but no outdated commit.
+        self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
+        self.offsets.cuts.restarts[group_id] += 1
+        self.offsets.move_to_cuts(self.groups[group_id], cuts)
 
     # ---- time
 

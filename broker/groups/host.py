@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from broker.groups.classic.member import Joining
     from broker.groups.consumer.heartbeats import Heartbeat
     from broker.groups.coordinator import GroupCoordinator
+    from broker.groups.cuts import Move
     from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
     from broker.groups.shard import GroupShard
     from broker.node_context import NodeContext
@@ -67,6 +68,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self._heartbeats = TurnLimit(node.loop, HEARTBEATS_AT_ONCE)
         self.audit = OffsetAudit(node.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
+        self.on_cut_due: Callable[[], object] = lambda: None
+        self.on_move: Callable[[Move], object] = lambda _: None
 
     # ---- reading: these raise as `shard` and `shards`
 
@@ -182,10 +185,14 @@ class GroupHost(CoordinatorHost["GroupShard"]):
     def _new_shard(self, replica: Replica) -> GroupShard:
         from broker.groups.shard import GroupShard  # noqa: PLC0415 - see the module's docstring
 
-        return GroupShard(replica, self._node, self.settings)
+        shard = GroupShard(replica, self._node, self.settings)
+        shard.offsets.cuts.on_due, shard.offsets.cuts.on_move = self.on_cut_due, self.on_move
+        return shard
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # perhaps before this broker led
+        if shard.offsets.cuts.due_topics:
+            self.on_cut_due()
         if shard.core.shares.groups:
             self.on_share_groups_loaded()
         if shard.groups:
@@ -201,6 +208,10 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         super().on_image_change(image, delta)
+        for topic in filter(None, map(image.topics.get, delta.changed_partitions)):
+            if topic.cut_epochs:  # it may have a new cut, or at last a leader that can say where an earlier one is
+                for shard in self._shards.values():
+                    shard.offsets.cuts.mark_due(topic.name)
         names = {topic.name for topic in delta.deleted_topics.values()}
         if names:
             for shard in self._shards.values():

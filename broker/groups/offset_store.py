@@ -3,7 +3,7 @@
 Pure; a part of `GroupCoordinator`, with whose `effects` it answers and writes. It also ends groups, since a group lasts
 as long as its offsets. Errors are Kafka's. Invariants:
 - committed offsets are what the log says below its high watermark, so a new coordinator has the same, and a commit
-  succeeds only then;
+  succeeds only then. A move back to a cut holds before it is written, since a new coordinator would make it too (G4);
 - a commit by a former member or generation has no effect (fencing), so it can't move an offset back;
 - T5: offsets of a transaction are pending until its marker is below the high watermark;
 - a group without members, offsets and records is removed, so that clients can't fill the memory with names.
@@ -15,6 +15,7 @@ from typing import Final
 
 from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
+from broker.groups.cuts import Cut, Cuts
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
 from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
 from broker.groups.pending_records import PendingRecords
@@ -42,7 +43,10 @@ class OffsetStore:
         """By group: the offsets of open transactions."""
         self._pending_groups: dict[int, dict[str, None]] = {}
         """By producer id: the groups of its transaction."""
+        self._deleting: Counter[str] = Counter()
+        """By group: how many writes that delete offsets are in the log and not committed yet."""
         self._topic_offsets = TopicOffsets()
+        self.cuts = Cuts(context.image)
 
     # ---- commits
 
@@ -67,9 +71,8 @@ class OffsetStore:
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
-                accepted[partition] = CommittedOffset(
-                    offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms
-                )
+                new = CommittedOffset(offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms)
+                accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
         if not accepted:
             self._effects.answer(call, codes)
             self.remove_if_unused(group)
@@ -106,8 +109,11 @@ class OffsetStore:
     ) -> None:
         """Write offsets to the log and, once committed there, to the group; None deletes."""
         kept = [partition for partition, offset in offsets.items() if offset is not None]
+        deletes = len(kept) < len(offsets)
 
         def appended() -> None:
+            if deletes:
+                self._deleting[group.group_id] += 1
             if kept:
                 self._uncommitted.setdefault(group.group_id, Counter()).update(kept)
                 for topic in {one.topic for one in kept}:
@@ -115,6 +121,8 @@ class OffsetStore:
 
         def committed(now: Now) -> None:
             self._end_commits(group.group_id, kept)
+            if deletes and (left := self._deleting.pop(group.group_id, 0) - 1) > 0:
+                self._deleting[group.group_id] = left
             present = self._find_or_add(group.group_id, now)
             if producer is None:
                 self._supersede_pending(group.group_id, offsets)
@@ -138,6 +146,8 @@ class OffsetStore:
                 group.offsets.forget(partition)
             else:
                 group.offsets.commit(partition, offset)
+                if self.cuts.outdating(partition, offset) is not None:
+                    self.cuts.mark_due(partition.topic)
         self._index_topics(group, offsets)
 
     def _index_topics(self, group: Group, changed: Iterable[TopicPartition]) -> None:
@@ -166,9 +176,41 @@ class OffsetStore:
         return dict.fromkeys([*uncommitted, *pending]) if pending else uncommitted
 
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
-        """The committed offsets of those partitions that are not among `changing_partitions`."""
+        """The committed offsets of those partitions that are not among `changing_partitions`, nor outdated."""
         offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
-        return {one: offsets.get(one) for one in partitions if one not in changing}
+        stable = {partition: offsets.get(partition) for partition in partitions if partition not in changing}
+        return {partition: at for partition, at in stable.items() if self.cuts.outdating(partition, at) is None}
+
+    # ---- cuts of logs (G4)
+
+    def groups_of(self, topic: str) -> list[str]:
+        """The groups that may have offsets of this topic."""
+        return self._topic_offsets.groups_of(topic)
+
+    def outdated(self, group_id: str, topics: Iterable[str]) -> dict[TopicPartition, Cut]:
+        """The group's commits in these topics that are older than a cut, each with that cut."""
+        offsets = self.committed(group_id)
+        cuts = (
+            (partition, self.cuts.outdating(partition, offsets.get(partition)))
+            for partition in offsets.of_topics(topics)
+        )
+        return {partition: cut for partition, cut in cuts if cut is not None}
+
+    def move_to_cuts(self, group: Group, cuts: Mapping[TopicPartition, tuple[Cut, int]]) -> None:
+        """Bring the commits of these partitions up to date with their cut, which is given with its offset."""
+        checked = {}
+        for partition, (cut, cut_offset) in cuts.items():
+            committed = group.offsets.get(partition)
+            assert committed is not None, partition
+            moved = self.cuts.at_most(cut_offset, group.group_id, partition, committed)
+            checked[partition] = moved._replace(cut_epoch=cut.leader_epoch)
+        self._set_offsets(group, checked)
+        # The write would undo a commit, a deletion or a transaction that is under way, because the log would have it
+        # later. Without the write nothing is lost: the next coordinator finds the outdated commit, and moves it again.
+        changing = self.changing_partitions(group.group_id)
+        idle = {partition: committed for partition, committed in checked.items() if partition not in changing}
+        if idle and group.group_id not in self._deleting:
+            self._write_offsets(group, idle, answer=lambda _: None)
 
     # ---- transactions
 

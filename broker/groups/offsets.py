@@ -1,7 +1,7 @@
 """The committed offsets of one group and their retention.
 
 Pure. Has only offsets that are committed in the log: the coordinator adds an offset when its record is below the high
-watermark, in the order of the log, so it survives the coordinator (L1) and never goes back.
+watermark, in the order of the log, so it survives the coordinator (L1). Only a cut moves it back (G4).
 Retention is by wall time (S20), as in Kafka (KIP-211, KIP-496). In an empty group it counts from the time at which the
 last member left; members keep the offsets of their topics; without group membership it counts from the commit.
 """
@@ -20,7 +20,8 @@ class TopicPartition(NamedTuple):
 class CommittedOffset(NamedTuple):
     """The next offset to read, with the leader epoch of the record before it (-1: unknown).
 
-    `expire_timestamp_ms` is set only for commits with their own retention (versions 2 to 4).
+    `expire_timestamp_ms` is set only for commits with their own retention (versions 2 to 4). `cut_epoch` names the
+    last cut of the partition's log that the offset takes into account (`cuts.py`); -1: none.
     """
 
     offset: int
@@ -28,6 +29,7 @@ class CommittedOffset(NamedTuple):
     metadata: str = ""
     commit_timestamp_ms: int = 0
     expire_timestamp_ms: int | None = None
+    cut_epoch: int = -1
 
 
 class OffsetsToCommit(NamedTuple):

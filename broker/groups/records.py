@@ -5,6 +5,8 @@ topic, partition); 2 a group. Values are written as Kafka 4 does: offsets in ver
 expiry), groups in version 3; versions up to 4 are read. A value of None is a tombstone. Source: OffsetCommitKey,
 OffsetCommitValue, GroupMetadataKey, GroupMetadataValue of Kafka's coordinator. Invalid bytes raise DecodeError; other
 keys (Kafka's newer kinds of groups) are skipped.
+
+An offset of a partition whose log was cut (G4) is written in version 4, with tagged fields that Kafka's tools skip.
 """
 
 import struct
@@ -14,12 +16,13 @@ from broker.coordination.effects import LogRecord
 from broker.coordination.versioned import decode_versioned, encode_versioned, version_of
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from wire.codec import DecodeError
-from wire.schema import NEVER, Int32, Int64, Message, Versions, between, empty, since
+from wire.schema import NEVER, Int32, Int64, Message, Versions, between, empty, since, tag
 
 OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
+OFFSET_VALUE_VERSION_WITH_CUT: Final = 4
 GROUP_VALUE_VERSION: Final = 3
 _VERSION_AND_LENGTH: Final = struct.Struct(">hh")
 _LENGTH: Final = struct.Struct(">h")
@@ -44,6 +47,9 @@ class OffsetCommitValue(Message, frozen=True):
     metadata: str = ""
     commit_timestamp: Int64 = 0
     expire_timestamp: Annotated[Int64, between(1, 1)] = -1
+    cut_epoch: Annotated[Int32, since(4), tag(100)] = -1
+    tagged_expire_timestamp: Annotated[Int64, since(4), tag(101)] = -1
+    """Version 4 has no `expire_timestamp`."""
 
 
 class GroupMetadataKey(Message, frozen=True):
@@ -101,7 +107,11 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
     key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:
         return LogRecord(key, None)
-    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms = committed
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch = committed
+    if cut_epoch >= 0:
+        expiry = -1 if expires_at_ms is None else expires_at_ms
+        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, cut_epoch, expiry)
+        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_CUT))
     if expires_at_ms is not None:
         value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, expires_at_ms)
         return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_EXPIRY))
@@ -132,10 +142,12 @@ def read_record(key: bytes | None, value: bytes | None) -> OffsetRecord | GroupR
 
 
 def _committed(value: OffsetCommitValue) -> CommittedOffset:
+    expires_at_ms = max(value.expire_timestamp, value.tagged_expire_timestamp)
     return CommittedOffset(
         offset=value.offset,
         leader_epoch=value.leader_epoch,
         metadata=value.metadata,
         commit_timestamp_ms=value.commit_timestamp,
-        expire_timestamp_ms=None if value.expire_timestamp < 0 else value.expire_timestamp,
+        expire_timestamp_ms=None if expires_at_ms < 0 else expires_at_ms,
+        cut_epoch=value.cut_epoch,
     )

@@ -103,9 +103,10 @@ class GroupShard(Shard[GroupCoordinator]):
         shard that cannot write is trusted without confirmation: the confirmation is a write, and consumers must be able
         to start on a full disk (S19).
         """
-        return self.replica.may_be_replaced or (may_be_moved and self._can_write())
+        return self.replica.may_be_replaced or (may_be_moved and self.can_write())
 
-    def _can_write(self) -> bool:
+    def can_write(self) -> bool:
+        """Whether the log would take a record now."""
         try:
             self.replica.log.admit_append(NO_CHANGE_BYTES, self.now().wall_ms)
         except RefusedError:

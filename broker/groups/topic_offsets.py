@@ -18,6 +18,9 @@ class TopicOffsets:
     def topics(self) -> Iterable[str]:
         return self._groups.keys()
 
+    def groups_of(self, topic: str) -> list[str]:
+        return list(self._groups.get(topic, ()))
+
     def add(self, topic: str, group_id: str) -> None:
         self._groups.setdefault(topic, {})[group_id] = None
 

@@ -21,6 +21,7 @@ from metadata.broker_reports import (
     BrokerReport,
     FullDisk,
     HangingTransactions,
+    MovedGroup,
     QueueTrouble,
     SetAsideRecords,
     StoreReport,
@@ -42,6 +43,7 @@ class Condition:
         *,
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
+        moved_groups: Callable[[], tuple[MovedGroup, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
         disk_percent: Callable[[], int] = int,
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
@@ -58,6 +60,7 @@ class Condition:
         self._clock = node.clock
         self._hanging_transactions = hanging_transactions
         self._queues = queues
+        self._moved_groups = moved_groups
         self._full_disks = full_disks
         self._set_aside = set_aside
         self._store = store
@@ -79,6 +82,7 @@ class Condition:
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._hanging_transactions(),
             queues=self._queues() or UNSET,
+            moved_groups=self._moved_groups() or UNSET,
             full_disks=full_disks if full_disks and reports_disks else UNSET,
             disk_percent=self._disk_percent() if reports_disks else UNSET,
             set_aside=self._set_aside(),

@@ -84,6 +84,16 @@ def expiry_notices(troubles: ClusterTroubles) -> list[str]:
     ]
 
 
+def moved_group_notices(troubles: ClusterTroubles) -> list[str]:
+    """One notice for each consumer group that was moved back within the last hour (G4)."""
+    return [
+        f"group {moved.group_id!r} was moved back from offset {moved.from_offset} to {moved.to_offset} of "
+        f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its records "
+        "from there on, and the group reads the new ones that get their offsets"
+        for moved in troubles.moved_groups or ()
+    ]
+
+
 def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
     """One notice for each log directory with records that are set aside (S21)."""
     others = (one for one in troubles.set_aside if one.broker_id != view.node_id)

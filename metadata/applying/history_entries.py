@@ -11,6 +11,7 @@ from msgspec import UNSET, structs
 
 from metadata.answers import AnswerWindow, Done
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.cut_entries import with_cuts
 from metadata.bounds import PRODUCER_IDS_A_BLOCK
 from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
 from metadata.delta import NOTHING, Delta
@@ -47,7 +48,7 @@ def recover(image: Image, index: int, command: Recover) -> ApplyResult:
         for broker_id, broker in brokers.items()
     }
     topics = {
-        one.topic_id: _recovered_topic(image.topics[one.topic_id], one, command.epoch_step)
+        one.topic_id: _recovered_topic(image, one, command.epoch_step)
         for one in command.topics
         if one.topic_id in image.topics
     }
@@ -73,7 +74,8 @@ def _broker_of(start: RegisterBroker) -> Broker:
     return Broker(epoch=facts.pop("expected_broker_epoch"), **facts)
 
 
-def _recovered_topic(topic: Topic, recovered: RecoveredTopic, epoch_step: int) -> Topic:
+def _recovered_topic(image: Image, recovered: RecoveredTopic, epoch_step: int) -> Topic:
+    topic = image.topics[recovered.topic_id]
     partitions = tuple(
         Partition(
             replicas=replicas,
@@ -85,4 +87,5 @@ def _recovered_topic(topic: Topic, recovered: RecoveredTopic, epoch_step: int) -
         )
         for before, (replicas, eligible) in zip(topic.partitions, recovered.partitions, strict=False)
     )
-    return structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET)
+    topic = structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET)
+    return with_cuts(image, topic, range(len(partitions)))

@@ -15,10 +15,11 @@ from msgspec import structs
 from metadata import bounds
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.cut_entries import with_cuts
 from metadata.applying.keeping_entries import with_moves
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
-from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition
+from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition, Topic
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -26,6 +27,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     partitions: dict[UUID, list[Partition]] = {}
     changed: dict[UUID, set[int]] = {}
     unclean_epochs: dict[UUID, dict[int, int]] = {}
+    cuts: dict[UUID, list[int]] = {}
     refusals: list[PartitionRefusal] = []
     moves: list[PartitionChange] = []
     for change in command.changes:
@@ -42,6 +44,8 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         partitions[change.topic_id][change.partition] = state = _next(current, change)
         if change.unclean and _may_have_two_histories(image, current):
             unclean_epochs.setdefault(change.topic_id, {})[change.partition] = state.leader_epoch
+        if change.unclean or command.is_cut:
+            cuts.setdefault(change.topic_id, []).append(change.partition)
         changed.setdefault(change.topic_id, set()).add(change.partition)
         if change.placement is not None:
             moves.append(change)
@@ -52,9 +56,8 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         return ApplyResult(image, NOTHING, answer)
     throttle = command.replication_throttle_bytes_per_s or image.replication_throttle_bytes_per_s
     topics = {t: structs.replace(image.topics[t], partitions=tuple(states)) for t, states in partitions.items()}
-    for topic_id, epochs in unclean_epochs.items():
-        earlier = topics[topic_id].unclean_epochs or {}
-        topics[topic_id] = structs.replace(topics[topic_id], unclean_epochs={**earlier, **epochs})
+    topics |= {topic_id: _with_unclean_epochs(topics[topic_id], epochs) for topic_id, epochs in unclean_epochs.items()}
+    topics |= {topic_id: with_cuts(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
     if moves:
         after = with_moves(image, after, command, moves)
@@ -67,6 +70,10 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         ),
         answer,
     )
+
+
+def _with_unclean_epochs(topic: Topic, epochs: Mapping[int, int]) -> Topic:
+    return structs.replace(topic, unclean_epochs={**(topic.unclean_epochs or {}), **epochs})
 
 
 def _may_have_two_histories(image: Image, partition: Partition) -> bool:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.cut_entries import with_cuts
 from metadata.commands import ChangeRemote
 from metadata.delta import NOTHING, Delta
 from metadata.image import Image, Topic
@@ -152,8 +153,9 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
         else state
         for partition, state in enumerate(topic.partitions)
     )
-    after = replace(after, topics={**image.topics, topic.topic_id: replace(topic, partitions=partitions)})
     changed = frozenset(partition for partition in newer if partition < len(partitions))
+    topic = with_cuts(image, replace(topic, partitions=partitions), sorted(changed))
+    after = replace(after, topics={**image.topics, topic.topic_id: topic})
     delta = Delta(remote_changed=True, changed_partitions={topic.topic_id: changed} if changed else {})
     return ApplyResult(after, delta, Done(index=index))
 

@@ -45,7 +45,7 @@ from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread
 from metadata.deciding.stored_topics import new_topic_configs
-from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
+from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Topic
 from metadata.keeping import GROWING, GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.requests import (
     AllocateProducerIdsRequest,
@@ -390,6 +390,8 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
             ErrorCode.STALE_BROKER_EPOCH,
             f"broker_epoch {request.broker_epoch} of broker {request.broker_id} is not its current one",
         )
+    if request.loss == "SHORTENED":
+        return _shortened_logs(request, context.image)
     changes = []
     for topic_id, index in dict.fromkeys(request.replicas):
         partition = context.image.partition(topic_id, index)
@@ -408,3 +410,22 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
     if not changes:
         return Done(index=context.image.applied_index)
     return ChangePartitions(cause=f"broker {broker.broker_id} lost replicas", changes=tuple(changes))
+
+
+def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
+    """Note a cut where the shorter log may be the next leader's. Under another leader it only catches up again."""
+    if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        return Done(index=image.applied_index)
+    changes = []
+    for topic_id, index in dict.fromkeys(request.replicas):
+        partition = image.partition(topic_id, index)
+        if partition is None or image.leader_of(image.topics[topic_id], index) is not None:
+            continue
+        if request.broker_id in (*partition.in_sync_replicas, *partition.eligible_leader_replicas):
+            change = raise_partition_epoch(topic_id, index, partition, image.brokers)
+            changes.append(structs.replace(change, ends_leader_epoch=True))
+    if not changes:
+        return Done(index=image.applied_index)
+    return ChangePartitions(
+        cause=f"logs of broker {request.broker_id} are shorter", changes=tuple(changes), is_cut=True
+    )

@@ -90,6 +90,7 @@ class ConsumerInstance:
         self._committed: dict[TopicPartition, int] = {}
         self._context = context
         self._shard = context.node.groups.shard(self.group_id)
+        self._restarts_count = self._shard.offsets.cuts.restarts[self.group_id]
         self._assigned: frozenset[TopicPartition] = frozenset()
         self._revoked: tuple[int, dict[TopicPartition, int]] = (NO_GENERATION, {})
         self._membership: Membership | None = None
@@ -117,9 +118,10 @@ class ConsumerInstance:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the group's coordinator has changed, or resigned meanwhile: its state may be out of date."""
+        """Whether its state may be out of date: the group's coordinator has changed, or a log was cut (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
-        return moved or not self._shard.leads
+        is_cut = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
+        return moved or is_cut or not self._shard.leads
 
     async def record_end_offsets(self, partitions: Iterable[TopicPartition]) -> None:
         """Store the end offsets for `latest`; call it before the subscription or assignment is answered."""

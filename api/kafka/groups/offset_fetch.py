@@ -4,6 +4,9 @@
 flexible. 7: on request UNSTABLE_OFFSET_COMMIT while a transaction has an offset for the partition (KIP-447). 8: many
 groups (KIP-709). 9: the member and its epoch, which a group of KIP-848 checks. 10: topic ids (KIP-516);
 deleted topics are left out when all are selected.
+
+A group answers COORDINATOR_LOAD_IN_PROGRESS, which every client retries, while a wanted offset is checked against a cut
+of its log (G4).
 """
 
 import asyncio
@@ -117,11 +120,21 @@ def _group(
     if group is not None and (refusal := group.fetch_error(query.member_id, query.member_epoch)):
         return OffsetFetchResponseGroup(query.group_id, error_code=refusal)
     unstable = shard.offsets.unstable_partitions(query.group_id) if stable else ()
+    wanted = list(_topic_queries(image, version, offsets, query.topics))
+    if any(_waits_for_cut(shard, image, offsets, topic) for topic in wanted):
+        return OffsetFetchResponseGroup(query.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     topics = [
-        OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic))
-        for topic in _topic_queries(image, version, offsets, query.topics)
+        OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic)) for topic in wanted
     ]
     return OffsetFetchResponseGroup(query.group_id, topics)
+
+
+def _waits_for_cut(shard: GroupShard, image: Image, offsets: GroupOffsets, query: _TopicQuery) -> bool:
+    topic = image.topic(query.name)
+    if topic is None or not topic.cut_epochs:
+        return False
+    partitions = (TopicPartition(query.name, index) for index in query.partitions)
+    return any(shard.offsets.cuts.must_wait(partition, offsets.get(partition)) for partition in partitions)
 
 
 def _topic_queries(

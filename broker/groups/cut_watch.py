@@ -1,0 +1,151 @@
+"""Moves the commits of this broker's groups back after a log was cut: the driver of `cuts.py` (G4).
+
+It sleeps until a coordinator has an outdated commit. Then it asks the partition's leader where the cut is, and has the
+coordinator move the commit. It asks again until a leader answers. Each move is logged, and health names its group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from msgspec import structs
+
+from broker.calls.messages import BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.groups.cuts import Cut, Move
+from broker.steps import Pace, gather
+from kraft.background.backoff import Backoff, wait_for_event
+from metadata.broker_reports import MOVED_NAMED_MAX, MovedGroup
+from wire.errors import RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from broker.calls.broker_calls import BrokerCalls
+    from broker.coordination.effects import Now
+    from broker.groups.coordinator import GroupCoordinator
+    from broker.groups.host import GroupHost
+    from broker.groups.shard import GroupShard
+    from broker.node_context import NodeContext
+
+FIRST_PAUSE_S: Final = 0.05
+LONGEST_PAUSE_S: Final = 2.0
+GROUP_ID_SHOWN_MAX: Final = 255
+NOTICE_MS: Final = 3_600_000
+"""How long health names a group after its last move."""
+
+
+class FindCuts(BrokerCall[list[int | None]], frozen=True):
+    """Asks for the offset of each cut; None where the broker does not lead. From metadata version 5 on."""
+
+    cuts: list[Cut]
+
+
+class CutWatch:
+    """Checks the outdated commits of this broker's coordinators, and answers `FindCuts` for the logs that it leads."""
+
+    def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
+        self._node = node
+        self._groups = groups
+        self._calls = calls
+        self._is_due = asyncio.Event()
+        self._moved: dict[str, tuple[MovedGroup, float]] = {}
+        """By group: its report, and the time of its last move."""
+        groups.on_cut_due, groups.on_move = self._is_due.set, self._on_move
+        calls.incoming.serve(FindCuts, self._find_cuts)
+
+    async def run(self) -> None:
+        """Check outdated commits until cancelled."""
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
+        while True:
+            if self._due_shards():
+                await wait_for_event(self._is_due, backoff.take_s())
+            else:
+                backoff.reset()
+                await wait_for_event(self._is_due, None)
+            await gather(map(self._check, self._due_shards()))
+
+    def _due_shards(self) -> list[GroupShard]:
+        return [shard for shard in self._groups.loaded_shards() if shard.offsets.cuts.due_topics]
+
+    async def _check(self, shard: GroupShard) -> None:
+        """Check the outdated commits of one coordinator. Their topics stay due until a pass finds none."""
+        pace, cuts = Pace(), shard.offsets.cuts
+        topics, cuts.due_topics = cuts.due_topics, {}
+        outdated: dict[str, dict[Cut, None]] = {}
+        for topic in topics:
+            for group_id in shard.offsets.groups_of(topic):
+                for cut in shard.offsets.outdated(group_id, [topic]).values():
+                    outdated.setdefault(group_id, {})[cut] = cuts.due_topics[topic] = None
+                await pace.pause_if_due()
+        cut_offsets = await self._ask_leaders({cut: None for of_group in outdated.values() for cut in of_group})
+        cuts.learn(cut_offsets, shard.now())
+        for group_id, of_group in outdated.items():
+            group = shard.groups.get(group_id)
+            if not shard.leads or group is None or cut_offsets.keys().isdisjoint(of_group):
+                continue
+            # A group of KIP-848 takes its members back if their removal can't be written, with their stale positions.
+            if not group.members or shard.can_write():
+                shard.execute(partial(_move_to_cuts, group_id, cut_offsets))
+            await pace.pause_if_due()
+
+    async def _ask_leaders(self, cuts: Iterable[Cut]) -> dict[Cut, int]:
+        """Return the offsets of those cuts whose partitions have a leader that answers."""
+        image, by_leader, cut_offsets = self._node.image, dict[int, list[Cut]](), dict[Cut, int]()
+        for cut in cuts:
+            topic = image.topics.get(cut.topic_id)
+            if topic is not None and (leader := image.leader_of(topic, cut.partition)) is not None:
+                by_leader.setdefault(leader.broker_id, []).append(cut)
+
+        async def ask(broker_id: int) -> None:
+            with suppress(RefusedError, OutcomeUnknownError):
+                answers = zip(
+                    by_leader[broker_id], await self._calls.call(broker_id, FindCuts(by_leader[broker_id])), strict=True
+                )
+                cut_offsets.update((cut, offset) for cut, offset in answers if offset is not None)
+
+        await gather(map(ask, by_leader))
+        return cut_offsets
+
+    async def _find_cuts(self, call: FindCuts) -> list[int | None]:
+        return await Pace().collect(map(self._offset_of, call.cuts))
+
+    def _offset_of(self, cut: Cut) -> int | None:
+        """Return the offset from which on this leader's log has only records that were written after the cut."""
+        try:
+            replica = self._node.replica(cut.topic_id, cut.partition)
+        except RefusedError:
+            return None
+        if replica.leader_epoch < cut.leader_epoch:  # it does not lead, or its image lacks the cut
+            return None
+        return replica.end_offset_for_epoch(cut.leader_epoch - 1).end_offset
+
+    def _on_move(self, move: Move) -> None:
+        group_id, partition = move.group_id, f"{move.partition.topic}-{move.partition.partition}"
+        logger().warning(
+            "commit moved back to a cut",
+            group=group_id,
+            partition=partition,
+            from_offset=move.from_offset,
+            to_offset=move.to_offset,
+        )
+        if (known := self._moved.get(group_id)) is None:
+            report = MovedGroup(group_id[:GROUP_ID_SHOWN_MAX], partition, move.from_offset, move.to_offset)
+        else:
+            report = structs.replace(known[0], has_more=known[0].has_more or partition != known[0].partition)
+        self._moved[group_id] = report, self._node.clock.monotonic_ms()
+
+    def moved_groups(self) -> tuple[MovedGroup, ...]:
+        """Return the groups whose commits were moved within the last hour, for this broker's heartbeat."""
+        since_ms = self._node.clock.monotonic_ms() - NOTICE_MS
+        self._moved = {group_id: known for group_id, known in self._moved.items() if known[1] > since_ms}
+        return tuple(report for report, _ in islice(self._moved.values(), MOVED_NAMED_MAX))
+
+
+def _move_to_cuts(group_id: str, cut_offsets: dict[Cut, int], core: GroupCoordinator, now: Now) -> None:
+    core.move_to_cuts(group_id, cut_offsets, now)

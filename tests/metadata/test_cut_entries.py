@@ -1,0 +1,71 @@
+"""The metadata notes every event after which a log may be shorter, and no other (G4)."""
+
+import pytest
+
+from metadata.codec import encode_snapshot
+from metadata.commands import Recover, RecoveredTopic, SetMetadataVersion
+from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.remote.remote_changes import AdoptPartitions
+from metadata.remote.remote_state import StoredPartition
+from metadata.requests import ChangeRemoteRequest, ElectLeadersRequest, LostReplicasRequest
+from tests.metadata.world import World
+
+
+def world_at(version: int) -> World:
+    world = World(brokers=3)
+    world.propose(SetMetadataVersion(expected_version=1, version=version, secret=bytes(16)))
+    world.create("pay", (1, 2), (3, 2))
+    return world
+
+
+def report_shorter_log(world: World, broker_id: int) -> None:
+    replicas = ((world.image.topic_ids["pay"], 0),)
+    world.ask(
+        LostReplicasRequest(
+            broker_id=broker_id, broker_epoch=world.epoch(broker_id), loss="SHORTENED", replicas=replicas
+        )
+    )
+
+
+def elect_uncleanly(world: World) -> None:
+    world.in_sync("pay", 1)
+    world.die(1)
+    world.ask(ElectLeadersRequest(election="UNCLEAN"))
+
+
+def recover(world: World) -> None:
+    topic = RecoveredTopic(topic_id=world.image.topic_ids["pay"], partitions=(((1, 2), (2,)),))
+    world.propose(Recover(topics=(topic,), epoch_step=10**6, is_last=True))
+
+
+def take_over(world: World) -> None:
+    adopted = {0: StoredPartition(number=1, end_offset=20)}
+    change = AdoptPartitions(topic_id=world.image.topic_ids["pay"], partitions=adopted, next_producer_id=0)
+    world.ask(ChangeRemoteRequest(change=change))
+
+
+def restore_a_folder(world: World) -> None:
+    world.in_sync("pay", 1)
+    world.die(1)
+    report_shorter_log(world, 1)
+
+
+@pytest.mark.parametrize("event", [elect_uncleanly, recover, take_over, restore_a_folder])
+def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(event):
+    world = world_at(SAFEGUARDS_METADATA_VERSION)
+    event(world)
+    world.restore()
+    assert 0 < world.partition("pay").leader_epoch
+    assert {0: (world.partition("pay").leader_epoch,)} == world.image.topic("pay").cut_epochs
+
+    older = world_at(OPERATIONS_METADATA_VERSION)
+    event(older)
+    assert b"cut_epochs" not in encode_snapshot(older.image)
+
+
+def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
+    world = world_at(SAFEGUARDS_METADATA_VERSION)
+    world.die(1)
+    report_shorter_log(world, 1)
+    assert 2 == world.partition("pay").leader
+    assert not world.image.topic("pay").cut_epochs
