@@ -36,6 +36,7 @@ from broker.coordinators import Coordinators
 from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
 from broker.full_disk_handover import FullDiskHandover
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
@@ -312,6 +313,8 @@ class Node:
         if self.failure is None:
             self.failure = error
             self.failed.set()
+        elif type(error) is not type(self.failure):  # the process logs only the first failure
+            logger().error("node failed again while it stops", exc_info=error)
 
     def _on_disk_failure(self, partitions: Iterable[tuple[UUID, int]]) -> None:
         """Report the replicas of a failed disk as lost (S19).
