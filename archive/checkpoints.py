@@ -120,6 +120,10 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     access: AccessCopy | None = None
     """None in a backup of some topics."""
     next_producer_id: int = 0
+    former_cluster_ids: tuple[str, ...] = ()
+    """In a cluster's own store, the last clusters from which it was taken over."""
+    is_take_over: bool = False
+    """It is an earlier checkpoint with a new owner's token, and that owner has not written one of its own yet."""
     sections: Mapping[str, Raw] = {}
     """Further state by name, each in MessagePack. A restore names the sections that it does not know."""
 
@@ -142,6 +146,8 @@ class CheckpointHead(Struct, frozen=True, kw_only=True):
     created_ms: int
     cluster_id: str
     token: UUID | None = None
+    former_cluster_ids: tuple[str, ...] = ()
+    is_take_over: bool = False
 
 
 def checkpoint_key(number: int) -> str:

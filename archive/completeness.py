@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, Gap, GapCause, TopicCopy
 from archive.group_offsets import GroupOffset
+from metadata.remote.topic_rules import TAKE_OVER_MARK
 
 _PASSING_CAUSES: Final = frozenset({GapCause.UNANSWERED, GapCause.TRANSACTION})
 """These leave out recent results by accident, so the groups are held back. A topic that is being restored takes no
@@ -33,7 +34,7 @@ def gaps_of(topic: TopicCopy) -> tuple[Gap, ...]:
 
 def names_restore(mirror_source: str) -> bool:
     """Whether a topic with this `mirror.source` is being restored; any other value is that of a mirror."""
-    return mirror_source.startswith("store:") or ":checkpoint:" in mirror_source
+    return mirror_source.startswith(("store:", TAKE_OVER_MARK)) or ":checkpoint:" in mirror_source
 
 
 def is_half_restored(topic: TopicCopy) -> bool:

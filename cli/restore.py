@@ -2,11 +2,12 @@
 
 import dataclasses
 import re
+from functools import partial
 
 import click
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint
+from archive.checkpoints import Checkpoint, checkpoint_numbers
 from archive.completeness import is_half_restored, lack_lines, names_restore
 from archive.store import MissingFileError, Store, StoreError
 from archive.store_url import FolderUrl, S3Url
@@ -32,7 +33,7 @@ from cli.copying.checkpoint_texts import (
 )
 from cli.copying.cluster_state import read_cluster_state
 from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
-from cli.copying.take_over import take_over
+from cli.copying.take_over import take_back, take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
 from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import Failure
@@ -76,6 +77,11 @@ class _Source:
 )
 @click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
 @click.option("--take-over", "takes_over", is_flag=True, help="Replace a lost cluster: adopt its store at URL.")
+@click.option(
+    *("--after-rehearsal", "is_after_rehearsal"),
+    is_flag=True,
+    help="With --take-over: get this cluster's store back, and delete what a rehearsal wrote there.",
+)
 @click.option("--without-schemas", is_flag=True, help="Leave the schema registry as it is.")
 @click.option(
     "--list", "lists", is_flag=True, help="Only list the checkpoints, with what they lack and what has changed."
@@ -91,6 +97,7 @@ def restore(
     choice: CheckpointChoice | None,
     allow_expiry: bool,
     takes_over: bool,
+    is_after_rehearsal: bool,
     without_schemas: bool,
     lists: bool,
     dry_run: bool,
@@ -101,7 +108,8 @@ def restore(
     failure, run the same command again.
 
     With --take-over, URL is the store of a lost cluster, and this cluster's remote.storage.url. The records of
-    uncompacted topics stay there, and this cluster writes and deletes there from then on.
+    uncompacted topics stay there, and this cluster writes and deletes there from then on. The same command gives a
+    cluster its own store back after a recovery, and finishes a take-over that was interrupted.
 
     \b
       kraft restore /mnt/backups/kraft
@@ -110,14 +118,19 @@ def restore(
     """  # noqa: D301 - click's mark for "keep these lines"
     if lists and (dry_run or choice is not None):
         raise click.UsageError("--list goes with neither --dry-run nor --checkpoint.")
-    if takes_over and (lists or dry_run or prefix or pattern is not None or choice is not None):
+    if takes_over and (lists or dry_run or prefix or pattern is not None):
         raise click.UsageError(
-            "--take-over restores all of the newest checkpoint: it goes with -c, -r and --allow-expiry."
+            "--take-over restores all of a checkpoint: it goes with --checkpoint, -c, -r and --allow-expiry."
         )
+    if is_after_rehearsal and (not takes_over or settings or replication_factor or allow_expiry or choice):
+        raise click.UsageError("--after-rehearsal restores nothing: it goes with --take-over, and no other option.")
     source = _Source(url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas)
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
     )
+    if is_after_rehearsal:
+        run_with_store(_take_back(source))
+        return
     run_with_store(
         _list(source) if lists else _check(source) if dry_run else _restore(source, choices, takes_over=takes_over)
     )
@@ -177,6 +190,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         source = dataclasses.replace(
             source, choice=await unfinished_choice(client, store, source.pattern, choices.prefix)
         )
+    # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
+    newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
     if choices.prefix:
         checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
@@ -184,8 +199,9 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         checkpoint = without_schemas(checkpoint)
     elif source.pattern is not None:
         checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
+    run = partial(take_over, newest_number=max(newest_number, checkpoint.number)) if takes_over else _copy
     async with explaining_deletion(store, checkpoint):
-        problems = await (take_over if takes_over else _copy)(client, store, checkpoint, choices)
+        problems = await run(client, store, checkpoint, choices)
     facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
     text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
     print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
@@ -197,6 +213,14 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     if problems:
         were = "was" if len(problems) == 1 else "were"
         raise Failure(lines_text(f"{count(len(problems), 'item')} {were} not restored", problems))
+
+
+async def _take_back(source: _Source) -> None:
+    invocation, store = current(), open_store(source.url)
+    checkpoint = await choose_checkpoint(store, source.choice, None)
+    take_back(HttpClient.of(invocation), store, checkpoint)
+    text = f"This cluster owns {store.url} again, and its topics are as they were."
+    print_document(invocation, {"url": store.url, "former_cluster_id": checkpoint.cluster_id}, [text])
 
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:

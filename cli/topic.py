@@ -18,6 +18,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, size, terminal_columns
 from cli.terminal.setting_units import parse_setting
+from metadata.remote.topic_rules import DAMAGED_SOURCE
 
 BAD_REQUEST: Final = 40002
 TOPICS: Final = f"{CLUSTER}/topics"
@@ -201,6 +202,8 @@ def _describe(client: HttpClient, name: str) -> dict[str, Any]:
 
 def _read_only_text(mirror_source: str) -> str:
     cluster_id = mirrored_cluster_id(mirror_source)
+    if mirror_source == DAMAGED_SOURCE:
+        return "a damaged copy that a take-over has left in the store, read-only"
     if cluster_id is None:
         return "read-only until `kraft restore` has run to its end"
     return f"a mirror of cluster {printable(cluster_id)}, read-only until `kraft mirror promote`"

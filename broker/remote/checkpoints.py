@@ -39,7 +39,7 @@ from kraft.errors import QuorumError
 from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
 from metadata.remote.remote_state import CheckpointToken
-from metadata.remote.topic_rules import COPY_DISABLE, is_stored
+from metadata.remote.topic_rules import COPY_DISABLE, TAKE_OVER_MARK, is_stored
 from schemas.copies import RegistryCopy
 from wire.errors import ErrorCode, RefusedError
 
@@ -195,7 +195,10 @@ class Checkpoints:
             raise StoreError(obstacle)
         elif ownership.newest is not None and remote.announced is not None and ownership.token == remote.announced:
             created_ms = max(0, ownership.newest.created_ms)
-            await context.commit(ConfirmCheckpoint(checkpoint=remote.announced, created_ms=created_ms))
+            is_new = ownership.newest.is_take_over
+            await context.commit(
+                ConfirmCheckpoint(checkpoint=remote.announced, created_ms=created_ms, is_new_store=is_new)
+            )
 
     async def _claim(self, number: int) -> None:
         """The first checkpoint has no records, since no leader uploads before it."""
@@ -297,7 +300,8 @@ class Checkpoints:
             now_ms=context.node.machine.clock.wall_ms(),
         )
         topics = await collect(_with_records(topic, image, tails) for topic in state.topics)
-        return replace(state, number=number, token=token, topics=tuple(topics))
+        former_ids = () if (newest := self._ownership.newest) is None else newest.former_cluster_ids
+        return replace(state, number=number, token=token, topics=tuple(topics), former_cluster_ids=former_ids)
 
     async def _sweep(self, checkpoint: Checkpoint, image: Image) -> None:
         context, began_s = self._context, self._context.now_s
@@ -320,6 +324,9 @@ class Checkpoints:
 
 def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
     topic = image.topics[copy.topic_id]
+    if copy.mirror_source.startswith(TAKE_OVER_MARK):
+        # A take-over copies all records before the cluster owns the store, so this topic is whole and only read-only.
+        copy = replace(copy, gaps=(), stale_partitions=(), mirror_source="")
     if not is_stored(topic.configs):
         return replace(copy, has_records=False, gaps=(), stale_partitions=())
     partitions = []

@@ -176,10 +176,14 @@ class Ownership:
             return f"{url} is a backup, not a cluster's store: give remote.storage.url another place"
         take_over = f"`kraft restore {shlex.quote(url)} --take-over`"
         if newest.cluster_id != image.cluster_id:
-            return (
-                f"{url} belongs to cluster {newest.cluster_id}: give remote.storage.url another place, or run "
-                f"{take_over} if this cluster replaces that one"
-            )
+            advice = f"give remote.storage.url another place, or run {take_over} if this cluster replaces that one"
+            if image.cluster_id in newest.former_cluster_ids:
+                advice = (
+                    "it was taken from this cluster. If that was a rehearsal, stop it and run "
+                    f"`kraft restore {shlex.quote(url)} --take-over --after-rehearsal`. If that cluster has replaced "
+                    f"this one and is lost now, run {take_over}"
+                )
+            return f"{url} belongs to cluster {newest.cluster_id}: {advice}"
         return (
             f"checkpoint {newest.number} in {url} is unknown to this cluster's metadata, which is older or a copy: "
             f"unless another copy of the cluster still runs, run {take_over}"

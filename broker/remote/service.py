@@ -1,5 +1,6 @@
 """All parts of a node that use the cluster's store: built, started and stopped together."""
 
+import shlex
 from collections.abc import Callable
 
 from broker.remote.checkpoints import Checkpoints
@@ -11,12 +12,11 @@ from broker.remote.ownership import Ownership
 from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import StoredReads
 from broker.remote.searches import StoredSearches
-from broker.remote.take_over import TakeOver
+from broker.remote.take_over import TakeOver, TakeOverPlan, unopened_topics
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import StoreReport
 from metadata.delta import Delta
 from metadata.image import Image
-from metadata.remote.remote_state import CheckpointToken
 
 
 class StoreService:
@@ -36,6 +36,7 @@ class StoreService:
         self.forgotten = ForgottenRecords(context, self.ownership)
         self._checkpoint = context.image.remote.checkpoint
         self._was_used = False
+        self._unopened = unopened_topics(context.image)
         tasks.start(self.ownership.run(is_used), "ownership of the store")
         tasks.start(self.leaders.run(is_used), "stored partitions")
         tasks.start(self.leaders.commits.run(), "commits of manifests")
@@ -54,18 +55,26 @@ class StoreService:
             self.ownership.look_soon()
         if delta.remote_changed or delta.changed_configs:
             self.forgotten.on_image_change()
+        if delta.created_topics or (self._unopened and (delta.changed_configs or delta.deleted_topics)):
+            self._unopened = unopened_topics(image)
         if delta.deleted_topics or delta.changed_brokers:
             self.producers.forget_closed()
 
     def _on_owned(self) -> None:
         self.leaders.check_soon()
 
-    def take_over(self, token: CheckpointToken) -> TakeOver:
-        return TakeOver(self._context, self.ownership, token)
+    def take_over(self, plan: TakeOverPlan) -> TakeOver:
+        return TakeOver(self._context, self.ownership, plan)
 
     def report(self) -> StoreReport:
         """A store that the node does not use explains its other troubles."""
         troubles = [*self.leaders.troubles(), *self.checkpoints.troubles.values()]
+        if self._unopened and self.ownership.is_owner and self._context.controller.is_active:
+            others = f" and {len(self._unopened) - 1} more topics" if len(self._unopened) > 1 else ""
+            troubles.append(
+                f"a take-over is not finished, so clients can't write to {self._unopened[0]}{others}: unless it still "
+                f"runs, run `kraft restore {shlex.quote(self.ownership.store.url)} --take-over`"
+            )
         if (forgotten := self.forgotten.trouble) is not None:
             troubles.append(forgotten)
         if self.ownership.trouble is not None:

@@ -1,32 +1,36 @@
 """`kraft restore --take-over`: this cluster adopts the records of a store where they are, and then becomes its owner.
 
-Each step names the store's newest checkpoint, is refused if there is a newer one, and can be repeated. Nothing in the
+Each step names a checkpoint, is refused if the store has got a newer one meanwhile, and can be repeated. Nothing in the
 store changes before the last step, which writes that checkpoint again with a token of this cluster.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable, read_checkpoint
+from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
+from archive.store import DamagedFileError
 from broker import steps
 from broker.errors import StoreConflictError
 from broker.remote.adoption import adoption_of
 from broker.remote.checkpoints import announce, publish
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
+from broker.remote.own_copies import repair_own_copies
 from broker.remote.ownership import Ownership
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.image import Topic
+from metadata.image import Image, Topic
 from metadata.remote.remote_state import CheckpointToken
-from metadata.remote.topic_rules import CLEANUP_POLICY, STORAGE_ENABLE, is_stored
+from metadata.remote.topic_rules import CLEANUP_POLICY, DAMAGED_SOURCE, STORAGE_ENABLE, TAKE_OVER_MARK, is_stored
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
-from metadata.topic_configs import in_force
+from metadata.topic_configs import MIRROR_SOURCE, in_force
 from wire.errors import RefusedError
 
 PRODUCER_ID_STEP: Final = 2**32
 """Producers of the former cluster may still run, also those that got their id after the checkpoint."""
 TOPICS_AT_ONCE: Final = 8
+FORMER_CLUSTERS_MAX: Final = 16
 RETENTION_LIMITS: Final = ("retention.ms", "retention.bytes")
 
 
@@ -37,53 +41,115 @@ class TopicChoices(NamedTuple):
     configs: Mapping[str, str]
 
 
+class TakeOverPlan(NamedTuple):
+    """What both steps are asked for."""
+
+    token: CheckpointToken
+    """Of the checkpoint that the cluster goes on from."""
+    newest_number: int
+    """Of the store's newest checkpoint as the command has seen it; higher if the operator has chosen an earlier one."""
+    is_after_rehearsal: bool
+    """Whether the cluster keeps its topics as they are, and takes nothing from the checkpoint."""
+
+
+def unopened_topics(image: Image) -> list[str]:
+    """The names of the topics that a take-over has copied, and that are still read-only."""
+    topics = image.topics.values()
+    return sorted(topic.name for topic in topics if topic.configs.get(MIRROR_SOURCE, "").startswith(TAKE_OVER_MARK))
+
+
+def _left_in_store(copy: TopicCopy, name: str) -> TopicCopy:
+    """A compacted topic with a damaged copy, as a read-only topic that keeps all its records in the store.
+
+    That way the sweep deletes none of its files, and an operator can still mend them or read what is intact.
+    """
+    kept = {CLEANUP_POLICY: "delete", **dict.fromkeys(RETENTION_LIMITS, "-1")}
+    configs = {**kept, MIRROR_SOURCE: DAMAGED_SOURCE}
+    return replace(copy, name=name, retention={**copy.retention, **kept}, configs=configs)
+
+
 class TakeOver:
     """All methods raise StoreError, RefusedError and OutcomeUnknownError."""
 
-    def __init__(self, context: RemoteContext, ownership: Ownership, token: CheckpointToken) -> None:
+    def __init__(self, context: RemoteContext, ownership: Ownership, plan: TakeOverPlan) -> None:
         self._context = context
         self._ownership = ownership
-        self._token = token
+        self._plan = plan
 
-    async def _newest_checkpoint(self) -> Checkpoint:
-        ownership = self._ownership
-        await ownership.look()
-        url, newest = ownership.store.url, ownership.token
+    async def _checkpoint(self) -> Checkpoint | None:
+        """The plan's checkpoint; None if an interrupted run has made this cluster the owner already."""
+        ownership, plan, image = self._ownership, self._plan, self._context.image
+        with suppress(DamagedFileError):  # a damaged newest checkpoint is a reason to choose an earlier one
+            await ownership.look()
+        store = ownership.store
         if ownership.is_owner:
+            if unopened_topics(image) or (ownership.newest is not None and ownership.newest.is_take_over):
+                return None
+            raise StoreConflictError(f"this cluster owns {store.url} already: to copy from it, leave out --take-over")
+        numbers = await checkpoint_numbers(store)
+        if numbers and numbers[-1] > plan.newest_number:
             raise StoreConflictError(
-                f"this cluster owns {url} already: to copy from it, leave out --take-over. If a take-over has left a "
-                "topic read-only, delete its setting mirror.source"
+                f"{store.url} has a newer checkpoint, {numbers[-1]}: stop the cluster that writes to it, and run this "
+                "again"
             )
-        if newest is not None and newest.number > self._token.number:
+        is_there = plan.token.number in numbers and numbers[-1] == plan.newest_number
+        checkpoint = await read_checkpoint(store, plan.token.number) if is_there else None
+        if checkpoint is None or checkpoint.token != plan.token.token:
             raise StoreConflictError(
-                f"{url} has a newer checkpoint, {newest.number}: stop the cluster that writes to it, and run this again"
+                f"node {self._context.node.broker_id} has another store, {store.url}: start all nodes with the URL of "
+                "the restore as remote.storage.url"
             )
-        if newest != self._token:
+        if plan.is_after_rehearsal and not self._has_owned(checkpoint):
             raise StoreConflictError(
-                f"node {self._context.node.broker_id} has another store, {url}: start all nodes with the URL of the "
-                "restore as remote.storage.url"
+                f"{store.url} was never this cluster's store, and --after-rehearsal would delete all that it has: "
+                "leave that option out to restore it"
             )
-        return await read_checkpoint(ownership.store, self._token.number)
+        return checkpoint
 
-    def _adopted(self, checkpoint: Checkpoint) -> list[TopicCopy]:
-        topics = self._context.image.topics
-        return [one for one in checkpoint.topics if is_adoptable(one) or (one.has_records and one.topic_id in topics)]
+    def _has_owned(self, checkpoint: Checkpoint) -> bool:
+        """Release 0.2.0 did not record the former owners, but a topic that it has adopted keeps its id."""
+        image = self._context.image
+        is_named = image.cluster_id in (checkpoint.cluster_id, *checkpoint.former_cluster_ids)
+        shares_topic = any(topic.topic_id in image.topics for topic in checkpoint.topics)
+        return image.remote.checkpoint is not None and (is_named or shares_topic)
 
     async def adopt(
-        self, *, replication_factor: int | None, configs: Mapping[str, str], validate_only: bool
-    ) -> list[str]:
-        """Give this cluster the topics whose records stay in the store; returns their names."""
-        checkpoint, choices = await self._newest_checkpoint(), TopicChoices(replication_factor, configs)
-        adopted, image = self._adopted(checkpoint), self._context.image
-        if taken := [one.name for one in adopted if image.topic_ids.get(one.name, one.topic_id) != one.topic_id]:
+        self,
+        *,
+        replication_factor: int | None,
+        configs: Mapping[str, str],
+        damaged: Mapping[str, str],
+        validate_only: bool,
+    ) -> list[str] | None:
+        """Give this cluster the topics whose records stay in the store; returns their names.
+
+        `damaged` has the compacted topics that can't be copied, each with the name that it gets. Returns None if the
+        cluster owns the store already, and an interrupted command has only its last steps left.
+        """
+        if (checkpoint := await self._checkpoint()) is None:
+            return None
+        if self._plan.is_after_rehearsal:
+            return []
+        image, choices = self._context.image, TopicChoices(replication_factor, configs)
+        copies = (
+            _left_in_store(copy, damaged[copy.name]) if copy.name in damaged else copy for copy in checkpoint.topics
+        )
+        adopted = [
+            copy for copy in copies if is_adoptable(copy) or (copy.has_records and copy.topic_id in image.topics)
+        ]
+        if taken := [copy.name for copy in adopted if image.topic_ids.get(copy.name, copy.topic_id) != copy.topic_id]:
             raise StoreConflictError(f"this cluster has other topics named {', '.join(taken[:10])}: delete them first")
+        step = self._validate if validate_only else self._adopt
         for some in steps.runs(adopted, TOPICS_AT_ONCE):
-            if validate_only:
-                new = (one for one in some if one.topic_id not in image.topics)
-                await steps.gather(self._create(one, choices, validate_only=True) for one in new)
-            else:
-                await steps.gather(self._adopt(one, checkpoint, choices) for one in some)
-        return [one.name for one in adopted]
+            await steps.gather(step(copy, checkpoint, choices) for copy in some)
+        return [copy.name for copy in adopted]
+
+    async def _validate(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
+        if copy.topic_id not in self._context.image.topics:
+            await self._create(copy, choices, validate_only=True)
+            return
+        store, partitions = self._ownership.store, range(len(copy.partitions))
+        await adoption_of(self._context, store, copy, partitions, next_producer_id=checkpoint.next_producer_id)
 
     async def _adopt(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
         """The manifests come before the partitions, so that no leader ever serves one of them as empty."""
@@ -115,6 +181,8 @@ class TakeOver:
         defaults = self._context.reconciler.topic_defaults
         retention = {key: value for key, value in copy.retention.items() if value != in_force(key, {}, defaults)}
         configs = {**retention, **copy.configs, **choices.configs, STORAGE_ENABLE: "true"}
+        if MIRROR_SOURCE in copy.configs:
+            configs |= copy.configs  # the operator's choices must not compact or expire a damaged copy
         request = CreateTopicRequest(
             name=copy.name,
             topic_id=copy.topic_id,
@@ -130,19 +198,31 @@ class TakeOver:
 
     async def complete(self) -> int:
         """Become the store's owner; returns the number of the checkpoint that says so."""
-        checkpoint, context = await self._newest_checkpoint(), self._context
+        context, ownership = self._context, self._ownership
+        if (checkpoint := await self._checkpoint()) is None:
+            assert ownership.newest is not None
+            return ownership.newest.number
         image = context.image
         lacking = [
-            one.name
-            for one in checkpoint.topics
-            if one.has_records
-            and (one.topic_id not in image.topics if is_adoptable(one) else one.name not in image.topic_ids)
+            copy.name
+            for copy in checkpoint.topics
+            if copy.has_records
+            and (copy.topic_id not in image.topics if is_adoptable(copy) else copy.name not in image.topic_ids)
         ]
-        if lacking:
+        if lacking and not self._plan.is_after_rehearsal:
             raise StoreConflictError(f"the sweep would delete {', '.join(lacking[:10])}: restore these topics first")
-        await self._ownership.places.confirm()  # a take-over says no less than `kraft cluster confirm`
-        number = checkpoint.number + 1
-        token = await announce(context, number)
-        own = replace(checkpoint, number=number, token=token, cluster_id=image.cluster_id, quorum_id=image.quorum_id)
-        await publish(context, self._ownership, own, is_new_store=True)
+        await ownership.places.confirm()  # a take-over says no less than `kraft cluster confirm`
+        await repair_own_copies(context, ownership.store, checkpoint)
+        number = self._plan.newest_number + 1
+        former_ids = dict.fromkeys((*checkpoint.former_cluster_ids, checkpoint.cluster_id))
+        own = replace(
+            checkpoint,
+            number=number,
+            token=await announce(context, number),
+            cluster_id=image.cluster_id,
+            quorum_id=image.quorum_id,
+            former_cluster_ids=tuple(former_ids)[-FORMER_CLUSTERS_MAX:],
+            is_take_over=True,
+        )
+        await publish(context, ownership, own, is_new_store=True)
         return number

@@ -66,12 +66,18 @@ async def read_pieces(
     files: PartitionFiles, manifest: Manifest, offset: int, *, blocks_max: int = PIECE_BLOCKS
 ) -> AsyncGenerator[Fetched, None]:
     """The batches from about `offset` on; those before it are left to the caller. Raises StoreError."""
+    batches_end = 0
     async for entry in files.objects_from(manifest, offset):
-        if entry.size_bytes <= blocks_max * BLOCK_BYTES:
-            stored = await files.read_object(entry)
-            yield _piece(stored.head, stored.batches, entry.base_offset, entry.end_offset)
+        stored = await files.read_object(entry) if entry.size_bytes <= blocks_max * BLOCK_BYTES else None
+        head = await files.read_head(entry) if stored is None else stored.head
+        if head.blocks and head.blocks[0].base_offset < batches_end:
+            # Release 0.2.0 could join the history of restored directories to the one that the store had (R2).
+            place = f"{files.prefix}{entry.name} in {files.store.url}"
+            raise damaged_file(place, f"it has other records for offset {batches_end - 1} than the file before it")
+        batches_end = head.blocks[-1].end_offset if head.blocks else batches_end
+        if stored is not None:
+            yield _piece(head, stored.batches, entry.base_offset, entry.end_offset)
             continue
-        head = await files.read_head(entry)
         for index in range(head.block_index(offset), len(head.blocks), blocks_max):
             blocks = head.blocks[index : index + blocks_max]
             data = await files.read_blocks(entry, blocks)

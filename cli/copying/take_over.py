@@ -1,22 +1,25 @@
-"""`kraft restore --take-over`: a cluster adopts the store of a lost one, or its own after a restore of older metadata.
+"""`kraft restore --take-over`: a cluster adopts the store of a lost one, or gets its own store back.
 
 Uncompacted topics keep their ids, and their records stay in the store; the others are copied as in any restore. The
-cluster becomes the owner last, so until then nothing in the store has changed, and the same command goes on.
-The copied topics stay read-only until then: that proves to a later run that they are copies.
+cluster becomes the owner when all is copied, so until then nothing in the store has changed, and the same command goes
+on. The copied topics stay read-only until after that, with a mark in `mirror.source`. The mark proves to a later run
+that they are copies, and lets health and that run see a take-over that was interrupted at its very end.
 """
 
 import time
+from collections.abc import Collection
 from typing import Any
 
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, is_adoptable
 from archive.store import Store
+from cli.client.cluster_partitions import list_topics, topic_path
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying import state_restore
-from cli.copying.checkpoint_choice import check_files
 from cli.copying.checkpoint_texts import lines_text, names_text, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
+from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics
 from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
@@ -25,29 +28,44 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import duration
+from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
+from metadata.topic_configs import MIRROR_SOURCE
 
 ADOPTION_S = 600.0
 
 
-async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
-    """Returns a line for each item that was not restored."""
-    if checkpoint.token is None or checkpoint.access is None:
-        raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
+async def take_over(
+    client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices, *, newest_number: int
+) -> list[str]:
+    """Returns a line for each item that was not restored. `newest_number` is that of the store's newest checkpoint."""
+    plan = _plan(store, checkpoint, newest_number)
+    adoption = plan | {"replication_factor": choices.replication_factor, "configs": choices.configs}
     present = read_cluster_state(client, is_whole=True)
+    assert checkpoint.access is not None
     assert present.access is not None
-    present_ids = {topic.topic_id for topic in present.topics}
-    newest = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
-    adoption = newest | {"replication_factor": choices.replication_factor, "configs": choices.configs}
-    _send(client, "adopt", adoption | {"validate_only": True})
+    sources = _mirror_sources(client)
+    known = {topic.topic_id for topic in present.topics if sources.get(topic.name) == DAMAGED_SOURCE}
+    known_names = [topic.name for topic in checkpoint.topics if topic.topic_id in known and not is_adoptable(topic)]
+    is_owner = _send(client, "adopt", adoption | {"validate_only": True})
+    if is_owner:
+        current().notice("An earlier run has made this cluster the owner of the store, and this one finishes its work.")
+        _finish(client)
+        return [f"topic {name}: it is a damaged copy" for name in sorted(sources) if sources[name] == DAMAGED_SOURCE]
+    present_ids = {topic.topic_id for topic in present.topics} - known
+    own = _own_topics(checkpoint, present, present_ids, sources)
+    _check_abandoned(checkpoint, sources, {topic.name for topic in checkpoint.topics})
     _check_expiry(checkpoint, choices, present_ids)
-    _check_compacted(client, checkpoint, present_ids)
-    copied = keep_topics(checkpoint, lambda one: not is_adoptable(one) and one.topic_id not in present_ids)
-    await check_files(store, copied, reads_objects=False)
-    topics = TopicRestore(client, store, copied, choices)
+    _check_compacted(client, checkpoint, own)
+    copied = keep_topics(checkpoint, lambda topic: not is_adoptable(topic) and topic.name not in own)
+    damaged = await find_damaged_topics(store, copied, known_names)
+    if damaged.reasons:
+        adoption["damaged_topics"] = damaged.new_names
+        _send(client, "adopt", adoption | {"validate_only": True})
+    topics = TopicRestore(client, store, damaged.without_damage(copied), choices, mark=TAKE_OVER_MARK)
     await topics.check()
     schemas = schemas_to_restore(client, checkpoint)
-    groups = _without_present_offsets(checkpoint, present)
-    _confirm(client, store, groups)
+    groups = _without_present_offsets(damaged.without_damage(checkpoint), present)
+    _confirm(client, store, groups, damaged, is_newest=newest_number == checkpoint.number)
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
@@ -55,24 +73,97 @@ async def take_over(client: HttpClient, store: Store, checkpoint: Checkpoint, ch
     await topics.write_records()
     problems += await state_restore.restore_groups(client, groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
-    _send(client, "take-over", newest)
+    _send(client, "take-over", plan)
     topics.open()
-    try:
-        write_checkpoint(client)
-    except Failure as failure:
-        current().notice(f"The store is this cluster's, but its first checkpoint is still to come: {failure.message}.")
-    return problems
+    _finish(client)
+    return damaged.problems(store.url) + problems
 
 
-def _send(client: HttpClient, step: str, document: dict[str, Any]) -> None:
+def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
+    """`--after-rehearsal`: become the owner again, and take nothing from what the last owner has written."""
+    plan = _plan(store, checkpoint, checkpoint.number) | {"after_rehearsal": True}
+    is_owner = _send(client, "adopt", plan | {"validate_only": True})
+    if not is_owner:
+        _check_abandoned(checkpoint, _mirror_sources(client), ())
+        current().confirm(
+            printable(
+                f"{_describe(store, checkpoint, is_newest=True)} All that this other owner has written to the store is "
+                "deleted, and this cluster's topics stay as they are. Take the store back?"
+            )
+        )
+        _send(client, "take-over", plan)
+    _finish(client)
+
+
+def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> dict[str, Any]:
+    """The fields that both requests have. Nodes of release 0.2.0 refuse the optional ones, so they are left out."""
+    if checkpoint.token is None or checkpoint.access is None:
+        raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
+    plan = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
+    return plan if newest_number == checkpoint.number else plan | {"newest_checkpoint": newest_number}
+
+
+def _send(client: HttpClient, step: str, document: dict[str, Any]) -> bool:
+    """Send a step; returns whether its answer says that an interrupted run has made the cluster the owner already."""
     is_repeatable = step == "adopt"
     try:
         path = f"{CLUSTER}/remote-storage:{step}"
-        client.send("POST", path, document, repeatable=is_repeatable, wait_s=ADOPTION_S, patient=True)
+        answer = client.send("POST", path, document, repeatable=is_repeatable, wait_s=ADOPTION_S, patient=True)
     except RequestFailure as failure:
         if "replication_factor" in failure.message:
             failure.message += "; -r sets it"
         raise
+    return bool(answer.get("is_owner"))
+
+
+def _mirror_sources(client: HttpClient) -> dict[str, str]:
+    """The `mirror.source` of the topics that have one, by name."""
+    rows = list_topics(client, internal=False)
+    return {row["topic_name"]: row["mirror_source"] for row in rows if "mirror_source" in row}
+
+
+def _finish(client: HttpClient) -> None:
+    """Open the topics that an interrupted run has left read-only, and write the cluster's first own checkpoint."""
+    change = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    for name, source in _mirror_sources(client).items():
+        if source.startswith(TAKE_OVER_MARK):
+            client.send("POST", f"{topic_path(name)}/configs:alter", change, repeatable=True, patient=True)
+    try:
+        write_checkpoint(client)
+    except Failure as failure:
+        current().notice(f"The store is this cluster's, but its first checkpoint is still to come: {failure.message}.")
+
+
+def _is_left_by_take_over(mirror_source: str) -> bool:
+    return mirror_source.startswith(TAKE_OVER_MARK) or mirror_source == DAMAGED_SOURCE
+
+
+def _check_abandoned(checkpoint: Checkpoint, sources: dict[str, str], completed: Collection[str]) -> None:
+    """Refuse partial copies of an interrupted run that this run does not complete, because it would open them."""
+    mark = f"{TAKE_OVER_MARK}{checkpoint.cluster_id}:"
+    if names := sorted(name for name, source in sources.items() if source.startswith(mark) and name not in completed):
+        raise Failure(
+            "an interrupted take-over has copied parts of topics that this one does not restore, and nothing was "
+            f"changed: delete them with `kraft topic delete {' '.join(names)}`",
+            ExitCode.CONFLICT,
+        )
+
+
+def _own_topics(
+    checkpoint: Checkpoint, present: Checkpoint, present_ids: set[Any], sources: dict[str, str]
+) -> set[str]:
+    """The names of the checkpoint's topics that this cluster has itself, so that they are not copied.
+
+    A take-over gives compacted and unstored topics new ids. So if the store was taken from this cluster, or a topic has
+    no records there, the name decides. Any other topic of such a name is an application's, and the restore refuses it.
+    """
+    names = {topic.name for topic in present.topics if not _is_left_by_take_over(sources.get(topic.name, ""))}
+    is_former_owner = present.cluster_id in checkpoint.former_cluster_ids
+    return {
+        topic.name
+        for topic in checkpoint.topics
+        if topic.topic_id in present_ids or (topic.name in names and (is_former_owner or not topic.has_records))
+    }
 
 
 def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: set[Any]) -> None:
@@ -97,20 +188,20 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
         raise Failure(lines_text(heading, expired), ExitCode.CONFLICT)
 
 
-def _check_compacted(client: HttpClient, checkpoint: Checkpoint, present_ids: set[Any]) -> None:
+def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) -> None:
     """The log of a compacted topic replaces its copy in the store, so it must not be the older one."""
     older = [
         topic.name
         for topic in checkpoint.topics
         if topic.has_records
         and not is_adoptable(topic)
-        and topic.topic_id in present_ids
+        and topic.name in own
         and any(end_of(client, topic.name, at) < copy.end_offset for at, copy in enumerate(topic.partitions))
     ]
     if older:
         heading = (
             "the store has newer records of these compacted topics than this cluster, and nothing was changed: delete "
-            "the topics here, then they are copied from the store"
+            "the topics here, then they are copied from the store. If a rehearsal wrote them, add --after-rehearsal"
         )
         raise Failure(lines_text(heading, older), ExitCode.CONFLICT)
 
@@ -129,15 +220,24 @@ def _without_present_offsets(checkpoint: Checkpoint, present: Checkpoint) -> Che
     return replace(checkpoint, groups=groups)
 
 
-def _confirm(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
-    running = state_restore.running_groups(client, checkpoint)
-    members = (
-        f" These groups have members, so their offsets can't be restored: {names_text(running)}." if running else ""
+def _describe(store: Store, checkpoint: Checkpoint, *, is_newest: bool) -> str:
+    return (
+        f"Checkpoint {checkpoint.number}, {'the' if is_newest else 'not the'} newest in {store.url}, is of cluster "
+        f"{checkpoint.cluster_id} and {duration(_age_ms(checkpoint))} old ({time_text(checkpoint.created_ms)})."
     )
-    current().confirm(
-        printable(
-            f"Checkpoint {checkpoint.number}, the newest in {store.url}, is of cluster {checkpoint.cluster_id} and "
-            f"{duration(_age_ms(checkpoint))} old ({time_text(checkpoint.created_ms)}). If that cluster still "
-            f"runs elsewhere, it loses its store.{members} Take the store over?"
-        )
-    )
+
+
+def _confirm(
+    client: HttpClient, store: Store, checkpoint: Checkpoint, damaged: DamagedTopics, *, is_newest: bool
+) -> None:
+    sentences = [_describe(store, checkpoint, is_newest=is_newest)]
+    if not is_newest:
+        sentences.append("What only later checkpoints have is deleted.")
+    sentences.append("If that cluster still runs elsewhere, it loses its store.")
+    if replaced := sorted(damaged.earlier_topics):
+        sentences.append(f"These topics are damaged, and come from the checkpoint before: {names_text(replaced)}.")
+    if unusable := sorted(damaged.reasons.keys() - damaged.earlier_topics.keys()):
+        sentences.append(f"These topics are damaged, and will be read-only: {names_text(unusable)}.")
+    if running := state_restore.running_groups(client, checkpoint):
+        sentences.append(f"These groups have members, so their offsets can't be restored: {names_text(running)}.")
+    current().confirm(printable(" ".join([*sentences, "Take the store over?"])))

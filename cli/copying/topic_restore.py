@@ -63,7 +63,11 @@ def end_of(client: HttpClient, name: str, partition: int) -> int:
 class TopicRestore:
     """Call `check`, `write_records` and `open`, in this order."""
 
-    def __init__(self, client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> None:
+    def __init__(
+        self, client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices, *, mark: str = ""
+    ) -> None:
+        """`mark` is put before the `mirror.source` of each topic."""
+        self._mark = mark
         self._client = client
         self._store = store
         self._checkpoint = checkpoint
@@ -82,11 +86,11 @@ class TopicRestore:
         """In a cluster's store an uncompacted topic has one history, so a later checkpoint continues its restore."""
         checkpoint = self._checkpoint
         if checkpoint.token is not None and (is_adoptable(copy) or not copy.has_records):
-            return f"store:{uuid_to_text(copy.topic_id)}"
+            return f"{self._mark}store:{uuid_to_text(copy.topic_id)}"
         return f"{self._source_of(copy)}{checkpoint.number}:{checkpoint.created_ms}"
 
     def _source_of(self, copy: TopicCopy) -> str:
-        return f"{self._checkpoint.cluster_id}:{uuid_to_text(copy.topic_id)}:checkpoint:"
+        return f"{self._mark}{self._checkpoint.cluster_id}:{uuid_to_text(copy.topic_id)}:checkpoint:"
 
     @property
     def is_opening(self) -> bool:

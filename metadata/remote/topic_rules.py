@@ -15,6 +15,10 @@ DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
 CLEANUP_POLICY: Final = "cleanup.policy"
 AS_TOTAL: Final = -2
 """As a local retention: the same as the total one."""
+TAKE_OVER_MARK: Final = "take-over:"
+"""The `mirror.source` of a topic that a take-over copies begins with this, until the take-over opens the topic."""
+DAMAGED_SOURCE: Final = "damaged copy"
+"""The `mirror.source` of a compacted topic that a take-over could not copy, and has left in the store."""
 _NO_DEFAULTS: Final[Mapping[str, str]] = {}
 
 

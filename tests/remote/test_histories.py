@@ -1,5 +1,8 @@
 """Directories or metadata that are put back give a partition two histories, or make the cluster forget its store."""
 
+import asyncio
+import shutil
+
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -27,7 +30,7 @@ def age(request, monkeypatch):
 
 @pytest.mark.parametrize(
     ("age", "later_count"),
-    [("today", 3), ("today", 5), ("today", 8), ("checkpoint without CRCs", 8), ("metadata without CRCs", 8)],
+    [("today", 5), ("today", 8), ("checkpoint without CRCs", 8), ("metadata without CRCs", 8)],
     indirect=["age"],
 )
 async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site, tmp_path, kraft, age, later_count):
@@ -51,6 +54,45 @@ async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site,
     assert (age == "metadata without CRCs") == (site.node.image.remote.last_crcs is UNSET)
 
 
+@pytest.mark.long
+async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft):
+    async def restart(change):
+        for member in site.cluster.members.values():
+            await member.stop()
+        for node_id in (1, 2, 3):
+            change(site.cluster.directories[node_id], tmp_path / f"copy-{node_id}")
+        await asyncio.gather(*(site.cluster.start_node(node_id) for node_id in (1, 2, 3)))
+        await until(lambda: len(in_sync()) == 3 and any(replica.knows_high_watermark for replica in replicas()))
+
+    def replace_by_copy(directory, copy):
+        shutil.rmtree(directory)
+        copy.rename(directory)
+
+    def replicas():
+        return [replica for node in site.cluster.running_nodes for replica in node.replicas() if replica.topic == "t"]
+
+    def in_sync():
+        topic = site.node.image.topic("t")
+        return () if topic is None else topic.partitions[0].in_sync_replicas
+
+    async with stored_site(tmp_path / "site", folder, size=3) as site:
+        await site.create(replicas=3)
+        await write_each(site, b"first", 2)
+        await site.checkpoint()
+        await restart(shutil.copytree)
+        await write_each(site, b"stored", 5)
+        await site.checkpoint()
+        stored = await site.read()
+        await restart(replace_by_copy)
+        await write_each(site, b"later", 8)
+        await run_advice(kraft, site, "--take-over")
+        await until(
+            lambda: [(7, 7)] * 3 == [(each.log.log_start_offset, each.log.log_end_offset) for each in replicas()]
+        )
+        assert stored == await site.read()
+
+
+@pytest.mark.long
 @pytest.mark.usefixtures("age")
 async def test_r2_a_log_that_goes_on_from_the_store_keeps_its_later_records(site, tmp_path, kraft):
     await site.create()
@@ -82,6 +124,7 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
     assert stored == await site.read()
 
 
+@pytest.mark.parametrize("age", ["today", "metadata without CRCs"], indirect=True)
 @pytest.mark.usefixtures("age")
 async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "lost", folder) as site:

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from broker.remote.take_over import TakeOver
 
+DAMAGED_TOPICS_MAX: Final = 10_000
 WITHOUT_STORED_TOPIC: Final = (
     "no topic is stored, so there is no checkpoint: "
     "give a URL for a backup, or set remote.storage.enable=true for topics"
@@ -53,10 +54,14 @@ class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
 
 
 class NewestCheckpoint(Struct, forbid_unknown_fields=True):
-    """The store's newest checkpoint, as the client has read it there."""
+    """The checkpoint to go on from, as the client has read it in the store."""
 
     checkpoint: NumberField
     token: UUID
+    newest_checkpoint: NumberField | None = None
+    """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
+    after_rehearsal: bool = False
+    """The store was this cluster's: keep its topics as they are, and give up what the last owner has written."""
 
 
 class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
@@ -64,12 +69,18 @@ class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
     """Of the topics that are created; null: as it was."""
     configs: Configs = {}
     """Settings for the topics that are created."""
+    damaged_topics: Annotated[
+        dict[bounds.TopicNameField, bounds.TopicNameField], Meta(max_length=DAMAGED_TOPICS_MAX)
+    ] = {}
+    """Compacted topics that can't be copied, each with the name under which it stays in the store, read-only."""
     validate_only: bool = False
 
 
 class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
     topics: list[str]
     """Those whose records stay in the store."""
+    is_owner: bool = False
+    """An interrupted take-over has made this cluster the owner. Only the copied topics are still to be opened."""
 
 
 class OwnershipData(Answer, tag_field="kind", tag="KraftStoreOwnership"):
@@ -107,14 +118,19 @@ async def post_adoption(request: web.Request) -> web.Response:
     change = None if wanted.validate_only else {"change": "adopt stored topics", "checkpoint": wanted.checkpoint}
     with _take_over(request, wanted) as take_over, audited(change):
         topics = await take_over.adopt(
-            replication_factor=wanted.replication_factor, configs=wanted.configs, validate_only=wanted.validate_only
+            replication_factor=wanted.replication_factor,
+            configs=wanted.configs,
+            damaged=wanted.damaged_topics,
+            validate_only=wanted.validate_only,
         )
-    return json_reply(AdoptionData(topics=topics))
+    return json_reply(AdoptionData(topics=topics or [], is_owner=topics is None))
 
 
 async def post_take_over(request: web.Request) -> web.Response:
     wanted = await json_body_of(request, NewestCheckpoint)
     change = {"change": "take over the store", "checkpoint": wanted.checkpoint}
+    if wanted.after_rehearsal:
+        change["change"] = "take the store back after a rehearsal"
     with _take_over(request, wanted) as take_over, audited(change):
         return json_reply(OwnershipData(checkpoint=await take_over.complete()))
 
@@ -122,6 +138,7 @@ async def post_take_over(request: web.Request) -> web.Response:
 @contextmanager
 def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeOver]:
     from archive.store import StoreError  # noqa: PLC0415 - a cluster without a store imports nothing of it
+    from broker.remote.take_over import TakeOverPlan  # noqa: PLC0415 - likewise
 
     context = context_of(request)
     check_cluster(context, request)
@@ -132,8 +149,10 @@ def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeO
             f"node {node.broker_id} has no store: start all nodes with the URL of the restore as remote.storage.url"
         )
         raise ApiError(409, EXISTS, message)
+    token = CheckpointToken(number=newest.checkpoint, token=newest.token)
+    plan = TakeOverPlan(token, newest.newest_checkpoint or newest.checkpoint, newest.after_rehearsal)
     try:
-        yield node.remote.service.take_over(CheckpointToken(number=newest.checkpoint, token=newest.token))
+        yield node.remote.service.take_over(plan)
     except StoreConflictError as conflict:
         raise ApiError(409, EXISTS, conflict.message) from None
     except StoreError as error:

@@ -1,0 +1,104 @@
+"""Repairs the copies that a cluster had in a store before another owner, such as a rehearsal, swept there.
+
+That owner copied the compacted topics under new ids and deleted the old files. It also deleted each manifest that it
+replaced by a longer one. The cluster's metadata still names these files, so its uploads could never go on from them.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from archive.checkpoints import Checkpoint
+from archive.manifests import Manifest
+from archive.names import Writer, parse_key
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError, Store
+from broker import steps
+from broker.remote.context import Key, RemoteContext
+from broker.remote.uploads import with_crc
+from metadata.bounds import MAX_CHANGES_PER_COMMAND
+from metadata.remote.remote_changes import NewManifest, StorePartitions
+from metadata.remote.remote_state import StoredPartition
+from wire.errors import ErrorCode, RefusedError
+
+PARTITIONS_AT_ONCE: Final = 16
+
+
+async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Checkpoint) -> None:
+    """Replace the manifests that the metadata names, `checkpoint` does not, and the store has lost.
+
+    Raises StoreError, and as `RemoteContext.commit`.
+    """
+    image = context.image
+    named = {
+        (topic.topic_id, partition): copy.manifest
+        for topic in checkpoint.topics
+        for partition, copy in enumerate(topic.partitions)
+    }
+    doubted = [
+        (topic_id, partition)
+        for topic_id, partitions in image.remote.topics.items()
+        for partition, stored in partitions.items()
+        if stored.has_records and stored.manifest != named.get((topic_id, partition))
+    ]
+    changes: list[NewManifest] = []
+    for keys in steps.runs(doubted, PARTITIONS_AT_ONCE):
+        changes += filter(None, await steps.gather(_repair(context, store, key, named.get(key)) for key in keys))
+    for some in steps.runs(changes, MAX_CHANGES_PER_COMMAND):
+        await context.commit(StorePartitions(changes=tuple(some)))
+    if any(context.stored((change.topic_id, change.partition)).number < change.number for change in changes):
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a stored partition has got a new leader: run this again")
+
+
+async def _repair(context: RemoteContext, store: Store, key: Key, other_name: str | None) -> NewManifest | None:
+    """The change for one partition; None if its copy is intact, or if nothing can replace it."""
+    image, files = context.image, PartitionFiles(store, *key)
+    own, state = context.stored(key), image.partition(*key)
+    if state is None or own.manifest is None or image.quorum_id is None:
+        return None
+    with suppress(MissingFileError, DamagedFileError):
+        await files.check_presence(await files.read_manifest(own.manifest), own.start_offset)
+        return None
+    last_crc = image.remote.last_crc(*key)
+    if not own.is_freed:  # the disks have all records, so the leader just copies them again
+        draft, name = files.empty_manifest(number=own.number + 1, offset=own.start_offset), None
+    elif other_name is not None and (part := await _own_part(files, other_name, own)) is not None:
+        draft = replace(part, number=own.number + 1, last_leader_epoch=own.last_leader_epoch, last_crc=last_crc)
+        writer = Writer(image.quorum_id, lambda bits: context.node.machine.new_id().int % (1 << bits))
+        name = await files.put_manifest(draft, writer)
+    else:
+        return None  # its readers wait, and health names the missing file (R4)
+    change = NewManifest(
+        topic_id=files.topic_id,
+        partition=files.partition,
+        leader_epoch=state.leader_epoch,
+        expected_number=own.number,
+        number=draft.number,
+        manifest=name,
+        start_offset=draft.start_offset,
+        end_offset=draft.end_offset,
+        last_leader_epoch=draft.last_leader_epoch,
+        size_bytes=draft.size_bytes,
+    )
+    return with_crc(change, draft.last_crc, image)
+
+
+async def _own_part(files: PartitionFiles, name: str, own: StoredPartition) -> Manifest | None:
+    """The other owner's manifest without what that owner has appended to this cluster's objects.
+
+    None if it does not begin with them: then no object ends where the cluster's copy did, or a later one does.
+    """
+    with suppress(MissingFileError, DamagedFileError):
+        other = await files.read_manifest(name)
+        pages = tuple(page for page in other.pages if page.end_offset <= own.end_offset)
+        offset = pages[-1].end_offset if pages else other.start_offset
+        objects = tuple(
+            [entry async for entry in files.objects_from(other, offset) if entry.end_offset <= own.end_offset]
+        )
+        if pages or objects:
+            last = (*pages, *objects)[-1]
+            key = parse_key(files.prefix + last.name)
+            if last.end_offset == own.end_offset and key is not None and key.number <= own.number:
+                return replace(other, end_offset=own.end_offset, pages=pages, objects=objects)
+    return None

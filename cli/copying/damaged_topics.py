@@ -1,0 +1,108 @@
+"""What a take-over does with a compacted topic that it can't copy, so that this topic does not block the others.
+
+The damaged copy stays in the store as a read-only topic, so no file is deleted that an operator might still mend. If
+the previous checkpoint has an intact copy, the topic comes back from there, and the damaged copy gets another name.
+"""
+
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
+from archive.partition_files import PartitionFiles
+from archive.store import DamagedFileError, MissingFileError, Store
+from cli.copying.checkpoint_texts import time_text
+from cli.copying.stored_records import read_manifest_of, read_pieces
+from cli.copying.workers import Progress, run_jobs
+
+_SUFFIX: Final = "-damaged"
+_NAME_CHARACTERS_MAX: Final = 249
+
+
+class DamagedTopics(NamedTuple):
+    reasons: dict[str, str]
+    """By topic name, the first file that is missing or damaged."""
+    earlier: Checkpoint | None = None
+    """The previous checkpoint, with only those of these topics that are intact there."""
+
+    @property
+    def earlier_topics(self) -> dict[str, TopicCopy]:
+        return {} if self.earlier is None else {topic.name: topic for topic in self.earlier.topics}
+
+    @property
+    def new_names(self) -> dict[str, str]:
+        """The name of each damaged copy in the cluster."""
+        replaced, kept_count = self.earlier_topics, _NAME_CHARACTERS_MAX - len(_SUFFIX)
+        return {name: name[:kept_count] + _SUFFIX if name in replaced else name for name in self.reasons}
+
+    def without_damage(self, checkpoint: Checkpoint) -> Checkpoint:
+        """The checkpoint with the earlier copies instead of the damaged ones, and with their groups' offsets (R5)."""
+        replaced = self.earlier_topics
+        topics = [replaced.get(topic.name, topic) for topic in checkpoint.topics]
+        groups = {
+            group_id: tuple(offset for offset in offsets if offset.topic not in replaced)
+            for group_id, offsets in checkpoint.groups.items()
+        }
+        for group_id, offsets in ({} if self.earlier is None else self.earlier.groups).items():
+            groups[group_id] = (*groups.get(group_id, ()), *(offset for offset in offsets if offset.topic in replaced))
+        copied = tuple(topic for topic in topics if topic.name in replaced or topic.name not in self.reasons)
+        return replace(checkpoint, topics=copied, groups=groups)
+
+    def problems(self, url: str) -> list[str]:
+        """A line for each topic: what the cluster has of it, and what the operator can do."""
+        lines = []
+        for name, new_name in sorted(self.new_names.items()):
+            if self.earlier is not None and new_name != name:
+                state = f"It has its records of {time_text(self.earlier.created_ms)}, and the later copy is {new_name}."
+            else:
+                state = "It is read-only, and its records stay in the store."
+            pattern = shlex.quote(new_name.replace(".", "[.]"))
+            lines.append(
+                f"topic {name}: {self.reasons[name]}. {state} Once the file is mended, "
+                f"`kraft restore {shlex.quote(url)} --topics {pattern} --prefix mended- -c cleanup.policy=compact` "
+                f"copies it; `kraft topic delete {new_name}` gives it up"
+            )
+        return lines
+
+
+async def find_damaged_topics(store: Store, checkpoint: Checkpoint, known: Sequence[str]) -> DamagedTopics:
+    """Read every byte of the checkpoint's topics. Those in `known` were damaged when an interrupted run read them."""
+    reasons = dict.fromkeys(known, "an earlier run found its copy damaged") | await _damage(store, checkpoint.topics)
+    numbers = [number for number in await checkpoint_numbers(store) if number < checkpoint.number] if reasons else []
+    if numbers:
+        with suppress(MissingFileError, DamagedFileError):
+            earlier = await read_checkpoint(store, numbers[-1])
+            wanted = {topic.topic_id for topic in checkpoint.topics if topic.name in reasons}
+            copies = [topic for topic in earlier.topics if topic.topic_id in wanted and _has_compacted_records(topic)]
+            unusable = await _damage(store, copies)
+            return DamagedTopics(
+                reasons, replace(earlier, topics=tuple(copy for copy in copies if copy.name not in unusable))
+            )
+    return DamagedTopics(reasons)
+
+
+def _has_compacted_records(topic: TopicCopy) -> bool:
+    """An empty earlier copy is no replacement: applications would take the topic for an empty table."""
+    return not is_adoptable(topic) and any(copy.manifest is not None for copy in topic.partitions)
+
+
+async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:
+    jobs = [(topic, index) for topic in topics for index, copy in enumerate(topic.partitions) if copy.manifest]
+    progress, reasons = Progress("Checked", len(jobs)), dict[str, str]()
+
+    async def check(job: tuple[TopicCopy, int]) -> None:
+        topic, index = job
+        files, copy = PartitionFiles(store, topic.topic_id, index), topic.partitions[index]
+        try:
+            async for piece in read_pieces(files, await read_manifest_of(files, copy), copy.start_offset):
+                progress.add(len(piece.slice.data))
+        except (MissingFileError, DamagedFileError) as error:
+            reasons.setdefault(topic.name, str(error))
+        progress.add(partitions=1)
+
+    with progress.line:
+        await run_jobs(jobs, check)
+    return reasons
