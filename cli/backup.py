@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
-from archive.checkpoints import checkpoint_numbers
+from archive.checkpoints import GapCause, checkpoint_numbers
 from archive.completeness import is_complete, lack_lines
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
@@ -120,7 +120,10 @@ async def _back_up(
         click.echo(f"kraft: the backup counts, but --keep could not delete everything: {deletion.failure}", err=True)
     if lacks := lack_lines(checkpoint):
         heading = f"checkpoint {checkpoint.number} is incomplete" + ("" if keep is None else ", so nothing was deleted")
-        raise Failure("\nkraft: ".join([lines_text(heading, lacks), *result.failures[:1]]))
+        hints = result.failures[:1]
+        if any(gap.cause == GapCause.TRANSACTION for topic in checkpoint.topics for gap in topic.gaps):
+            hints.append("--wait gives transactions more time, and `kraft transaction list --open` shows them")
+        raise Failure("\nkraft: ".join([lines_text(heading, lacks), *hints]))
 
 
 async def _show_deletion(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, keep: Keep) -> None:

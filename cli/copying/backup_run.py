@@ -90,7 +90,7 @@ async def publish(store: Store, result: BackupResult) -> None:
 
     A free number does not prove that none has, because `--keep` frees numbers. And it may have deleted the files that
     this checkpoint builds on. It deletes checkpoints before it decides about files, and this function looks for them
-    after it has written its own, so at least one of the two notices the other (R6).
+    after it has written its own, so at least one of the two notices the other (R7).
     """
     number = result.checkpoint.number
 

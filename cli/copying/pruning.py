@@ -1,6 +1,6 @@
 """`kraft backup --keep`: after a complete checkpoint, deletes older ones and every file that no checkpoint needs.
 
-Invariant (R6): every checkpoint that exists has all its files, whenever this is interrupted and whatever other backups
+Invariant (R7): every checkpoint that exists has all its files, whenever this is interrupted and whatever other backups
 do meanwhile. It needs no lock, which a killed command would leave behind:
 
 - Checkpoints are deleted before files. Files that an interrupted run leaves are unneeded in the next run too.

@@ -14,31 +14,8 @@ from archive.folder_store import FolderStore
 from archive.store import StoreError
 from broker.node import Node
 from cli.client.http_client import HttpClient
-from cli.terminal.failure import ExitCode, Failure
+from tests.copying.failures import cut_off_after, fail_after, files_in
 from tests.copying.sites import records, running_site
-
-
-def files_in(folder):
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
-def fail_after(monkeypatch, owner, method, is_counted, count, error):
-    """Let `count` of the counted calls pass, and fail the others."""
-    original, left = getattr(owner, method), [count]
-
-    def call(*arguments, **keywords):
-        if is_counted(*arguments):
-            left[0] -= 1
-            if left[0] < 0:
-                raise error
-        return original(*arguments, **keywords)
-
-    monkeypatch.setattr(owner, method, call)
-
-
-def cut_off_after(monkeypatch, part_of_path, count):
-    error = Failure("the network is gone", ExitCode.UNAVAILABLE)
-    fail_after(monkeypatch, HttpClient, "request", lambda _, __, path: part_of_path in path, count, error)
 
 
 async def new_bytes(kraft, site, folder):

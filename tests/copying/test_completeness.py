@@ -15,8 +15,8 @@ from archive.completeness import hold_groups_back, lack_lines, with_gaps
 from archive.frames import decode_frame
 from archive.group_offsets import GroupOffset, QueueCopy
 from cli.copying.partition_routes import PartitionRoutes
+from tests.copying.failures import cut_off_after
 from tests.copying.sites import open_transaction, records
-from tests.copying.test_bad_days import cut_off_after
 from tests.waiting import until
 
 TOPIC_ID = uuid.UUID(int=1)

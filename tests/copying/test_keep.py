@@ -1,4 +1,4 @@
-"""`kraft backup --keep` and `--check-age`, and checkpoints by their time (R6)."""
+"""`kraft backup --keep` and `--check-age`, and checkpoints by their time (R7)."""
 
 import asyncio
 import contextlib
@@ -18,8 +18,8 @@ from archive.store_url import parse_store_url
 from cli.copying.checkpoint_texts import time_text
 from cli.copying.topic_restore import TopicRestore
 from cli.main import run
+from tests.copying.failures import fail_after, files_in
 from tests.copying.sites import records
-from tests.copying.test_bad_days import fail_after, files_in
 from tests.waiting import until
 
 DAY_MS = 86_400_000
@@ -71,7 +71,7 @@ async def paused(monkeypatch, owner, method, site, *arguments):
         await command
 
 
-async def test_r6_a_nightly_backup_stops_growing_and_every_kept_checkpoint_restores(
+async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_restores(
     kraft, source, store_url, small_objects
 ):
     store, seen, sizes = open_store(parse_store_url(str(store_url))), [], []
@@ -148,7 +148,7 @@ async def test_the_check_of_the_age_counts_only_complete_checkpoints_of_the_same
 
 
 @pytest.mark.parametrize("deletions_count", [1, 2, 3])
-async def test_r6_a_deletion_that_is_refused_or_cut_short_is_reported_and_the_next_run_completes_it(
+async def test_r7_a_deletion_that_is_refused_or_cut_short_is_reported_and_the_next_run_completes_it(
     kraft, source, folder, monkeypatch, deletions_count
 ):
     await source.create("t")
@@ -166,7 +166,7 @@ async def test_r6_a_deletion_that_is_refused_or_cut_short_is_reported_and_the_ne
     assert ["", ".batches", ".manifest"] == sorted(path.suffix for path in files_in(folder))
 
 
-async def test_r6_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clusters_store(kraft, source, folder):
+async def test_r7_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clusters_store(kraft, source, folder):
     await source.create("t")
     for _ in range(2):
         await replace_records(source)
@@ -181,7 +181,7 @@ async def test_r6_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clu
     assert before.items() <= files_in(folder).items()
 
 
-async def test_r6_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kraft, source, folder, monkeypatch):
+async def test_r7_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kraft, source, folder, monkeypatch):
     await source.create("t")
     await kraft(source, "backup", folder)
     await source.fill(1)
@@ -190,7 +190,7 @@ async def test_r6_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kr
     assert (1, [1, 2]) == (command.result(), numbers_in(folder))
 
 
-async def test_r6_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_freed(
+async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_freed(
     kraft, source, folder, monkeypatch
 ):
     await source.create("t")
@@ -202,7 +202,7 @@ async def test_r6_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_
     await check_all(kraft, folder)
 
 
-async def test_r6_keep_leaves_the_new_files_of_a_backup_that_began_after_its_checkpoint(
+async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_checkpoint(
     kraft, source, folder, monkeypatch
 ):
     await source.create("t")
@@ -218,7 +218,7 @@ async def test_r6_keep_leaves_the_new_files_of_a_backup_that_began_after_its_che
     await check_all(kraft, folder)
 
 
-async def test_r6_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
+async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     kraft, source, target, folder, monkeypatch, capfd
 ):
     await source.create("t")

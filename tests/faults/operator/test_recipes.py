@@ -246,7 +246,7 @@ def test_one_nodes_data_is_restored(shell, is_snapshot):
 def test_a_running_cluster_is_backed_up_and_a_deleted_topic_is_restored(shell):
     shell("kraft up --any-port", "kraft topic create orders -p 3")
     shell.write("orders", "monday")
-    shell(recipe("Back up a running cluster"))
+    shell(recipe("Back up a running cluster"), recipe("Every night"))
     shell.write("orders", "tuesday")
     shell(recipe("Restore a backup"))
     shell.expect("monday", topic="old-orders")
