@@ -104,7 +104,7 @@ def a_restarted_leader_keeps_its_epoch() -> Iterator[None]:
     registered = Heartbeats._register
 
     async def register(heartbeats: Heartbeats) -> None:
-        mine = heartbeats._image().brokers.get(heartbeats._registration.broker_id)
+        mine = heartbeats._node.image.brokers.get(heartbeats._registration.broker_id)
         if mine is None:
             await registered(heartbeats)
         else:

@@ -255,7 +255,9 @@ async def test_bad_requests_say_what_to_do(nodes):
 async def test_a_former_leader_gives_out_nothing_and_changes_nothing(nodes):
     queue = await HttpQueue(nodes).create(*"ab")
     held, former = await queue.acquire(1), leader_queue(queue)
-    call = queue_module.OpenShare(queue.name, former.partition, former.leader_epoch, former._context.image().quorum_id)
+    call = queue_module.OpenShare(
+        queue.name, former.partition, former.leader_epoch, former._context.node.image.quorum_id
+    )
     await former._context.ask_coordinator(queue.name, call)  # as its successor does
     assert [40909] == await queue.acknowledge("accept", held)
     assert former.is_closed
