@@ -18,7 +18,7 @@ FORMAT_VERSION: Final = 1
 T = TypeVar("T")
 _FIELDS: Final = struct.Struct(">4sHII")  # kind, version, length of the content, its CRC
 _CRC: Final = struct.Struct(">I")  # of the fields, so that damage is not mistaken for a later version
-_PREFIX_BYTES: Final = _FIELDS.size + _CRC.size
+PREFIX_BYTES: Final = _FIELDS.size + _CRC.size
 
 
 def encode_frame(kind: bytes, content: msgspec.Struct) -> bytes:
@@ -28,13 +28,18 @@ def encode_frame(kind: bytes, content: msgspec.Struct) -> bytes:
     return b"".join((fields, _CRC.pack(crc32c(fields)), encoded))
 
 
+def frame_bytes(prefix: Buffer) -> int:
+    """The size of a frame by its first `PREFIX_BYTES`, which are not checked."""
+    return PREFIX_BYTES + int(_FIELDS.unpack_from(prefix)[2])
+
+
 def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str) -> tuple[T, int]:
     """The content of the frame at the start of `data`, and the frame's size. `place` names the file in errors.
 
     Raises DamagedFileError and NewerFormatError.
     """
     view = memoryview(data)
-    if len(view) < _PREFIX_BYTES:
+    if len(view) < PREFIX_BYTES:
         raise damaged_file(place, f"it has only {len(view)} bytes")
     found_kind, version, size_bytes, crc = _FIELDS.unpack_from(view)
     if found_kind != kind or _CRC.unpack_from(view, _FIELDS.size)[0] != crc32c(view[: _FIELDS.size]):
@@ -43,11 +48,11 @@ def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str
         raise NewerFormatError(
             f"{place} has format {version}, and this Kraft reads up to {FORMAT_VERSION}: use a later version of Kraft"
         )
-    encoded = view[_PREFIX_BYTES : _PREFIX_BYTES + size_bytes]
+    encoded = view[PREFIX_BYTES : PREFIX_BYTES + size_bytes]
     if len(encoded) < size_bytes or crc32c(encoded) != crc:
         raise damaged_file(place, "it is cut, or its CRC does not match")
     try:
-        return msgspec.msgpack.decode(encoded, type=content_type), _PREFIX_BYTES + size_bytes
+        return msgspec.msgpack.decode(encoded, type=content_type), PREFIX_BYTES + size_bytes
     except msgspec.DecodeError as error:
         raise damaged_file(place, str(error)) from None
 

@@ -122,14 +122,18 @@ class PartitionFiles:
         entry = Entry(
             name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, stored.head_bytes, now_ms
         )
+        epoch = head.last_leader_epoch if head.blocks else draft.last_leader_epoch
+        return replace(await self.add_entry(draft, entry, writer), last_leader_epoch=epoch)
+
+    async def add_entry(self, draft: Manifest, entry: Entry, writer: Writer) -> Manifest:
+        """The draft with an object that the store has already; a page is written if one is full."""
         pages, objects = draft.pages, (*draft.objects, entry)
         if len(objects) >= manifests.PAGE_ENTRIES:
             name = writer.new_name(draft.number, FileKind.PAGE)
             page = Page(topic_id=self.topic_id, partition=self.partition, objects=objects)
             await self.store.put(self.prefix + name, encode_frame(_PAGE, page))
             pages, objects = (*pages, page_entry(name, objects)), ()
-        epoch = head.last_leader_epoch if head.blocks else draft.last_leader_epoch
-        return replace(draft, end_offset=head.end_offset, last_leader_epoch=epoch, pages=pages, objects=objects)
+        return replace(draft, end_offset=entry.end_offset, pages=pages, objects=objects)
 
     async def trim(self, draft: Manifest, start_offset: int) -> Manifest:
         """The draft without the objects that end by `start_offset`; beyond its end, it is empty and begins there."""

@@ -30,6 +30,7 @@ from broker.remote import completeness
 from broker.remote.completeness import AwaitStableOffsets, Tails
 from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
+from broker.remote.losses import Losses
 from broker.remote.ownership import Ownership
 from broker.remote.sweep import Settled, Sweep
 from broker.steps import collect
@@ -119,6 +120,7 @@ class Checkpoints:
         self._writing = asyncio.Lock()
         self._sweeping: asyncio.Task[None] | None = None
         self._settled: dict[Key, Settled] = {}
+        self._losses = Losses(context, leaders)
         incoming = context.coordinators.calls.incoming
         incoming.serve(StoreTails, lambda _: leaders.store_tails(TAILS_TIMEOUT_S))
         incoming.serve(AwaitStableOffsets, lambda call: completeness.await_stable_offsets(context, call))
@@ -214,6 +216,7 @@ class Checkpoints:
     async def _write(self) -> WrittenCheckpoint:
         context, previous, before = self._context, self._ownership.token, self._context.image
         assert previous is not None
+        await self._losses.ask_leaders()
         offsets = await self._current_offsets()
         has_stale_groups = offsets is None
         topic_ids = dict(before.topic_ids)
@@ -299,7 +302,7 @@ class Checkpoints:
             control=context.authorizer.control,
             now_ms=context.node.machine.clock.wall_ms(),
         )
-        topics = await collect(_with_records(topic, image, tails) for topic in state.topics)
+        topics = await collect(self._losses.noted_in(_with_records(topic, image, tails)) for topic in state.topics)
         former_ids = () if (newest := self._ownership.newest) is None else newest.former_cluster_ids
         return replace(state, number=number, token=token, topics=tuple(topics), former_cluster_ids=former_ids)
 
@@ -310,6 +313,7 @@ class Checkpoints:
             self.foreign_count = swept.foreign_count
             self.deleted_count += swept.deleted_count
             self.troubles.pop("sweep", None)
+            await self._losses.on_sweep(swept.lacking)
             if swept.is_last and checkpoint.token is not None:
                 await context.commit(
                     EndSweeps(checkpoint=CheckpointToken(number=checkpoint.number, token=checkpoint.token))

@@ -1,10 +1,14 @@
-"""Manifests, pages and the heads of objects, through one small cache. These files never change under their name."""
+"""Manifests, pages and the heads of objects, through one small cache. These files never change under their name.
+
+A manifest or a page that the store has lost is rebuilt from the heads of the objects, so that readers go on (R4).
+"""
 
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, Final, TypeVar
 
+from archive.lost_index import LOST_FILE, rebuild_manifest, rebuild_page
 from archive.manifests import Entry, Manifest, entries_from
 from archive.objects import ObjectHead
 from archive.partition_files import PartitionFiles
@@ -12,6 +16,7 @@ from archive.store import StoreError
 from broker.remote.context import Key
 from broker.remote.ownership import Ownership
 from kraft.background.tasks import Tasks
+from metadata.remote.remote_state import StoredPartition
 
 CACHE_BYTES: Final = 8 << 20
 ENTRY_BYTES: Final = 350
@@ -24,7 +29,10 @@ Content = TypeVar("Content", Manifest, tuple[Entry, ...], ObjectHead)
 class IndexFiles:
     """All methods raise StoreError. A download is shared, and outlives a caller that is cancelled."""
 
-    def __init__(self, ownership: Ownership, tasks: Tasks) -> None:
+    def __init__(self, ownership: Ownership, tasks: Tasks, wall_ms: Callable[[], int]) -> None:
+        self.doubted: set[Key] = set()
+        """Partitions of which a file was missing or damaged; their leader takes them out, and checks all files."""
+        self._wall_ms = wall_ms
         self._ownership = ownership
         self._tasks = tasks
         self._cached: OrderedDict[str, Any] = OrderedDict()
@@ -35,11 +43,29 @@ class IndexFiles:
     def files(self, key: Key) -> PartitionFiles:
         return PartitionFiles(self._ownership.store, *key)
 
-    async def manifest(self, key: Key, name: str) -> Manifest:
-        return await self._get(name, lambda: self.files(key).read_manifest(name))
+    async def manifest(self, key: Key, stored: StoredPartition) -> Manifest:
+        """Of a partition that has one."""
+
+        async def read() -> Manifest:
+            try:
+                return await self.files(key).read_manifest(name)
+            except LOST_FILE as error:
+                self.doubted.add(key)
+                return await rebuild_manifest(self.files(key), stored, error, now_ms=self._wall_ms())
+
+        assert stored.manifest is not None
+        name = stored.manifest
+        return await self._get(name, read)
 
     async def page(self, key: Key, entry: Entry) -> tuple[Entry, ...]:
-        objects = await self._get(f"{entry.name} {entry.base_offset}", lambda: self.files(key).read_page(entry))
+        async def read() -> tuple[Entry, ...]:
+            try:
+                return await self.files(key).read_page(entry)
+            except LOST_FILE as error:
+                self.doubted.add(key)
+                return await rebuild_page(self.files(key), entry, error, now_ms=self._wall_ms())
+
+        objects = await self._get(f"{entry.name} {entry.base_offset}", read)
         return entries_from(objects, entry.base_offset)
 
     async def head(self, key: Key, entry: Entry) -> ObjectHead:

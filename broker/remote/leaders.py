@@ -4,10 +4,11 @@ Uploads wait for the store; the starts need only the quorum, so retention and tr
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
+from archive.lost_index import LOST_FILE
 from archive.store import StoreError
 from broker.event_log import logger
 from broker.remote import starts
@@ -17,9 +18,10 @@ from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
 from broker.remote.ownership import Ownership
 from broker.remote.reads import gap_reason
+from broker.remote.repairs import Repairs
 from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
 from broker.replication.replica import Replica
-from broker.steps import Pace
+from broker.steps import Pace, gather
 from kraft.background.backoff import pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
 from logstore.log_config import KEEP_ALL
@@ -31,7 +33,6 @@ RETRY_FIRST_S: Final = 0.25
 RETRY_MAX_S: Final = 8.0
 FAILURES_REPORTED: Final = 2
 TAILS_POLL_S: Final = 0.05
-CONFIRM_TIMEOUT_S: Final = 2.0
 
 
 class Leaders:
@@ -43,11 +44,15 @@ class Leaders:
         self._context = context
         self._ownership = ownership
         self._index = index
+        self._repairs = Repairs(context, index, self.uploads)
         self._tasks = tasks
         self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
         self._is_due = asyncio.Event()
         self._retention_due_s = context.now_s + min(TICK_S, context.node.config.log_retention_check_interval_ms / 1000)
         self._moving: asyncio.Task[None] | None = None
+        self._freeing: asyncio.Task[None] | None = None
+        self._freeing_failure: str | None = None
+        self._freeing_failures_count = 0
         self._unchecked: dict[LedPartition, None] = {}
         """Those whose logs wait for a check of the total retention."""
         self._blind_brokers: set[int] = set()
@@ -64,6 +69,7 @@ class Leaders:
         while True:
             await wait_for_event(self._is_due, TICK_S if is_used() or self.partitions else None)
             await self._find_partitions()
+            self._ask_for_checks()
             if self._context.now_s >= self._retention_due_s:
                 self._retention_due_s = (
                     self._context.now_s + self._context.node.config.log_retention_check_interval_ms / 1000
@@ -99,7 +105,7 @@ class Leaders:
             led.measure()
             if led.upload is not None or self._context.now_s < led.retry_at_s or not self._ownership.is_owner:
                 return
-            if is_manifest_due(led, self._context.node.machine.clock.wall_ms()):
+            if led.is_check_due or is_manifest_due(led, self._context.node.machine.clock.wall_ms()):
                 led.upload = self._tasks.start(self._upload(led), "upload")
             else:
                 led.failure, led.failures_count = None, 0
@@ -107,15 +113,23 @@ class Leaders:
             self._on_failure(led, str(error))
 
     async def _upload(self, led: LedPartition) -> None:
+        change, checks_done = None, led.checks_done
         try:
             async with self._turns:
-                change = await self.uploads.next_manifest(led) if self._ownership.is_owner and led.is_current else None
+                if self._ownership.is_owner and led.is_current and led.is_check_due:
+                    checks_done = led.checks_asked
+                    change = await self._repairs.repair(led)
+                elif self._ownership.is_owner and led.is_current:
+                    change = await self.uploads.next_manifest(led)
             if change is not None:
                 former = led.stored.manifest
                 await self.commits.commit(change, is_urgent=led.wanted_offset > 0)
                 if former is not None:
                     self._index.forget(former)
+            led.checks_done = checks_done
         except (StoreError, RefusedError, OSError) as error:
+            if isinstance(error, LOST_FILE):
+                self._index.doubted.add(led.replica.key)
             self._on_failure(led, str(error))
             return
         finally:
@@ -140,7 +154,7 @@ class Leaders:
     async def store_tails(self, timeout_s: float) -> list[Key]:
         """Upload all that is stable now; returns the partitions for which that is done, or that are not copied."""
         deadline_s = self._context.now_s + timeout_s
-        if not self._ownership.is_owner and not await self._confirm():
+        if not self._ownership.is_owner and not await self._ownership.confirm():
             return []
         await self._context.node.wait_for_roles()
         await self._find_partitions()
@@ -182,6 +196,31 @@ class Leaders:
             led.wanted_offset = 0
         return True
 
+    # ---- lost files
+
+    def _ask_for_checks(self) -> None:
+        """A partition with a known loss is checked regularly anyway, however often its readers fail."""
+        while self._index.doubted:
+            led = self.partitions.get(self._index.doubted.pop())
+            if led is not None and led.loss is None and not led.is_check_due:
+                led.checks_asked += 1
+
+    async def check_files(self, keys: Iterable[Key], timeout_s: float) -> list[Key]:
+        """Check and mend the files of these partitions; returns those that are whole within the time."""
+        deadline_s = self._context.now_s + timeout_s
+        await self._find_partitions()
+        asked = {}
+        for led in filter(None, map(self.partitions.get, keys)):
+            led.checks_asked += 1
+            asked[led] = led.checks_asked, led.failures_count
+        self.check_soon()
+        while self._context.now_s < deadline_s and any(  # noqa: ASYNC110 - as for the tails
+            led.is_current and led.checks_done < number and led.failures_count <= failures_count
+            for led, (number, failures_count) in asked.items()
+        ):
+            await asyncio.sleep(TAILS_POLL_S)
+        return [led.replica.key for led, (number, _) in asked.items() if led.checks_done >= number and not led.loss]
+
     # ---- starts
 
     async def _move_starts(self) -> None:
@@ -212,24 +251,49 @@ class Leaders:
         await self._follow_image()
 
     async def _follow_image(self) -> None:
-        """Records that only the store will have leave the disk after one more look at the store."""
-        due = [
-            led
-            for led in self.partitions.values()
-            if led.is_current and starts.deletable_offset(led, may_free=True) > led.log.log_start_offset
-        ]
-        may_free = bool(due) and self._ownership.is_owner and await self._confirm()
-        pace = Pace()
-        for led in due:
+        due, pace = [], Pace()
+        for led in list(self.partitions.values()):
             if led.is_current:
                 with suppress(RefusedError, OSError):
-                    starts.follow_image(led, may_free=may_free)
+                    starts.follow_image(led)
+                if starts.deletable_offset(led, may_free=True) > led.log.log_start_offset:
+                    due.append(led)
             await pace.pause_if_due()
+        if not due:
+            self._freeing_failure = None
+        elif self._ownership.is_owner and (self._freeing is None or self._freeing.done()):
+            self._freeing = self._tasks.start(self._free_disks(due), "freeing of disks")
 
-    async def _confirm(self) -> bool:
-        looking = self._tasks.start(self._ownership.confirm(), "look at the store")
-        await asyncio.wait([looking], timeout=CONFIRM_TIMEOUT_S)
-        return looking.done() and looking.result()
+    async def _free_disks(self, due: list[LedPartition]) -> None:
+        """Records that only the store will have leave the disk after one more look at their objects and its owner (R1).
+
+        This is a task of its own, so that it can wait for a slow store while trims and retention go on.
+        """
+
+        async def check(led: LedPartition) -> tuple[int, str | None]:
+            async with turns:
+                if not (led.is_current and self._ownership.is_owner):
+                    return 0, None
+                try:
+                    return await self._repairs.freeable_offset(led, starts.deletable_offset(led, may_free=True)), None
+                except StoreError as error:
+                    return 0, f"the disk of {led.log.name} is not freed: {error}"
+
+        turns, pace = asyncio.Semaphore(UPLOADS_AT_ONCE), Pace()
+        checked = await gather(map(check, due))
+        failure = next((failure for _, failure in checked if failure is not None), None)
+        self._freeing_failures_count = self._freeing_failures_count + 1 if failure else 0
+        self._freeing_failure = failure if self._freeing_failures_count >= FAILURES_REPORTED else None
+        offsets = {led: offset for led, (offset, _) in zip(due, checked, strict=True)}
+        if all(offset <= led.log.log_start_offset for led, offset in offsets.items()):
+            return
+        if not await self._ownership.confirm():
+            return
+        for led, offset in offsets.items():
+            if led.is_current:
+                with suppress(RefusedError, OSError):
+                    starts.follow_image(led, freeable_offset=offset)
+            await pace.pause_if_due()
 
     # ---- for operators
 
@@ -252,6 +316,11 @@ class Leaders:
         if failing:
             others = f" and {len(failing) - 1} more partitions are" if len(failing) > 1 else " is"
             found.append(f"{failing[0].log.name}{others} not stored: {failing[0].failure}")
+        if losses := [led.loss for led in self.partitions.values() if led.loss is not None and led.has_lost_records]:
+            more = f"{len(losses)} partitions have lost records; " if len(losses) > 1 else ""
+            found.append(more + losses[0].reason)
+        if self._freeing_failure is not None:
+            found.append(self._freeing_failure)
         brokers = self._context.image.brokers
         if down := sorted(one for one in self._blind_brokers if one in brokers and brokers[one].fenced):
             found.append(f"no disk is freed for the replicas of brokers {down} until they have seen the store once")

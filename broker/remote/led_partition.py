@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from archive.manifests import Entry
 from broker.remote.context import RemoteContext
@@ -11,6 +12,15 @@ from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
 from metadata.remote.remote_state import StoredPartition
 from wire.errors import ErrorCode, RefusedError
+
+
+class Loss(NamedTuple):
+    """Records that neither the store nor the disk has."""
+
+    reason: str
+    end_offset: int
+    """A trim up to here ends the loss."""
+    check_again_s: float
 
 
 @dataclass(slots=True, eq=False)
@@ -27,6 +37,12 @@ class LedPartition:
     """A manifest's name and its first object, so that retention makes no request until that expires."""
     copied_clean_end: int = 0
     """Of a compacted log: how far the cleaner was when the last fresh copy began."""
+    checks_asked: int = 0
+    checks_done: int = 0
+    """While this is lower, the store may have lost a file, and the next upload begins with a check of all files."""
+    loss: Loss | None = None
+    broken_manifest: str | None = None
+    """Of a compacted log: a copy that has lost a file, and is to be replaced by a fresh one."""
     failure: str | None = None
     failures_count: int = 0
     retry_at_s: float = 0.0
@@ -48,6 +64,17 @@ class LedPartition:
     def is_current(self) -> bool:
         log = self.replica.log
         return self.replica.leader_epoch == self.leader_epoch and log.config.remote_storage_enable and not log.is_closed
+
+    @property
+    def is_check_due(self) -> bool:
+        if self.checks_done < self.checks_asked:
+            return True
+        loss = self.loss
+        return loss is not None and (self.context.now_s >= loss.check_again_s or not self.has_lost_records)
+
+    @property
+    def has_lost_records(self) -> bool:
+        return self.loss is not None and self.stored.start_offset < self.loss.end_offset
 
     def check_current(self) -> None:
         if not self.is_current:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from archive.store import StoreError
+from archive.store import MissingFileError, StoreError
 from broker.errors import StoreUnavailableError
 from broker.event_log import logger
 from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of
@@ -44,8 +44,16 @@ class _Download:
 def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
     return (
         f"offsets {stored.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
-        "nor in a known manifest; if health names no other cause, give them up with `kraft topic trim`"
+        "nor in a known manifest; if health names no other cause, give them up with "
+        + trim_command(log, log.log_start_offset)
     )
+
+
+def trim_command(log: PartitionLog, offset: int) -> str:
+    """As an operator can run it. A name that begins with a dash must not be taken for an option."""
+    topic, options = log.topic_name, f"-p {log.partition} -o {offset}"
+    arguments = f"{options} -- {topic}" if topic.startswith("-") else f"{topic} {options}"
+    return f"`kraft topic trim {arguments}`"
 
 
 class StoredReads:
@@ -149,6 +157,8 @@ class StoredReads:
 
     def on_failure(self, log: PartitionLog, error: StoreError) -> None:
         self.failures += 1
+        if isinstance(error, MissingFileError):
+            self._index.doubted.add(log.key)
         if self.trouble is None:
             logger().error("read from the store failed", log=log.name, reason=str(error))
         self._trouble = f"readers of {log.name} wait: {error}", self._context.now_s
@@ -160,7 +170,7 @@ class StoredReads:
             raise StoreError(gap_reason(download.log, stored))
         if stored.manifest is None or offset < stored.start_offset:
             return  # deleted meanwhile, as the next read finds
-        entry = await index.object_at(key, await index.manifest(key, stored.manifest), offset)
+        entry = await index.object_at(key, await index.manifest(key, stored), offset)
         head = await index.head(key, entry)
         at, data = head.block_index(offset), b""
         began_s = self._context.now_s

@@ -37,7 +37,7 @@ class StoredSearches:
         if stored.manifest is None:
             return None
         async with self._in_time(log):
-            manifest = await self._index.manifest(key, stored.manifest)
+            manifest = await self._index.manifest(key, stored)
             async with aclosing(
                 self._index.objects(key, manifest, stored.start_offset, since_ms=timestamp_ms)
             ) as found:
@@ -72,7 +72,7 @@ class StoredSearches:
         if stored.manifest is None:
             return -1
         async with self._in_time(log):
-            manifest = await self._index.manifest(log.key, stored.manifest)
+            manifest = await self._index.manifest(log.key, stored)
         entries = entries_from((*manifest.pages, *manifest.objects), stored.start_offset)
         return max((entry.newest_ms for entry in entries), default=-1)
 

@@ -50,8 +50,10 @@ def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
     return min(max(stored.start_offset, stored.local_start_offset if may_free else 0), log.high_watermark)
 
 
-def follow_image(led: LedPartition, *, may_free: bool) -> None:
-    log, offset = led.log, deletable_offset(led, may_free=may_free)
+def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:
+    """Delete what is below the partition's start, and free the disk of what the store has below `freeable_offset`."""
+    log, freed_offset = led.log, min(deletable_offset(led, may_free=True), freeable_offset)
+    offset = max(deletable_offset(led, may_free=False), freed_offset)
     if offset > log.log_start_offset:
         size_bytes = log.size_bytes
         log.delete_records_before(offset)

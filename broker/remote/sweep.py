@@ -4,6 +4,8 @@ It judges by the image of that checkpoint, never by a later one or by a clock. E
 only files that this one names, or files with a higher number, so a sweep may be slow or that of a former controller.
 Invariant (R3): a file stays if one of the last two checkpoints names it, or if it may still be committed. A file of
 another quorum stays also unless a checkpoint shows that it was dropped: a recovered quorum does not know all commits.
+
+The sweep compares what is named with what is there, so it also finds the partitions that have lost a file.
 """
 
 from collections import defaultdict
@@ -35,6 +37,8 @@ class Swept(NamedTuple):
     """Files of another quorum that no checkpoint names."""
     is_last: bool
     """No topic has files to delete any more."""
+    lacking: list[Key]
+    """The partitions of which a checkpoint names a file that the store does not have."""
 
 
 class Settled(NamedTuple):
@@ -42,6 +46,7 @@ class Settled(NamedTuple):
 
     fingerprint: int
     foreign_count: int
+    lacks_files: bool = False
 
 
 class Sweep:
@@ -79,7 +84,9 @@ class Sweep:
         await self._store.delete([checkpoint_key(number) for number in retired[:RETIRED_AT_ONCE]])
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
         is_last = self._is_complete and not has_topics and len(retired) <= RETIRED_AT_ONCE
-        return Swept(self._deleted_count, sum(one.foreign_count for one in self._settled.values()), is_last)
+        lacking = [key for key in self._kept if key not in self._settled or self._settled[key].lacks_files]
+        foreign_count = sum(settled.foreign_count for settled in self._settled.values())
+        return Swept(self._deleted_count, foreign_count, is_last, lacking)
 
     async def _note(self, checkpoint: Checkpoint, copies: defaultdict[Key, set[tuple[str, int]]]) -> None:
         for topic in checkpoint.topics:
@@ -94,10 +101,15 @@ class Sweep:
         is_gone = await self._is_gone(key[0])
         number = self._image.remote.partition(*key).number
         state = kept, retired, number, is_gone
-        if before is not None and before.fingerprint == _fingerprint(state, files):
+        if before is not None and not before.lacks_files and before.fingerprint == _fingerprint(state, files):
             return before
         partition = PartitionFiles(self._store, *key)
-        named = await self._names(partition, kept, is_needed=True)
+        try:
+            named = await self._names(partition, kept, is_needed=True)
+        except (MissingFileError, DamagedFileError):
+            # Any object here may be one that the lost manifest or page names, so all stay (R3).
+            self._is_complete = False
+            return Settled(0, 0, lacks_files=True)
         unnamed = [one for one in files if one.name not in named]
         own_id = self._image.quorum_id
         garbage = [one for one in unnamed if one.writer_id == own_id and (is_gone or one.number <= number)]
@@ -105,7 +117,8 @@ class Sweep:
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
         await self._delete(partition, [*garbage, *dropped])
         deleted = {*garbage, *dropped}
-        return Settled(_fingerprint(state, (one for one in files if one not in deleted)), len(foreign) - len(dropped))
+        fingerprint = _fingerprint(state, (file for file in files if file not in deleted))
+        return Settled(fingerprint, len(foreign) - len(dropped), lacks_files=len(files) - len(unnamed) < len(named))
 
     async def _is_gone(self, topic_id: UUID) -> bool:
         """A topic that no checkpoint has may be new. Its files were listed, so a current image has it unless it is

@@ -5,7 +5,8 @@ it leaves. Invariant (R2): objects have only records below the last stable offse
 """
 
 import asyncio
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -16,7 +17,7 @@ from archive.manifests import Entry, Manifest
 from archive.names import FileKind, Writer, parse_key
 from archive.objects import BLOCK_BYTES, StoredObject, build_object
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError
+from archive.store import DamagedFileError, MissingFileError, StoreError
 from broker.remote.budget import Budget
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
@@ -26,6 +27,7 @@ from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
 from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.integers import MAX_INT64
 from metadata.remote.remote_changes import NewManifest, NewManifestWithCrc
 from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
 
@@ -75,7 +77,7 @@ def _is_object_due(led: LedPartition, offset: int) -> bool:
 
 def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
     """Whether a log that is whole on disk is copied from its start: its copy is of another history, may lack a
-    tombstone that the cleaner has removed, or is twice its size.
+    tombstone that the cleaner has removed, has lost a file, or is twice its size.
     """
     log = led.log
     is_whole = not log.config.is_tiered or log.log_start_offset <= stored.start_offset
@@ -83,7 +85,7 @@ def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
         return False
     if log.damaged_from is not None or not led.replica.knows_high_watermark:
         return False
-    if not led.continues_store():
+    if stored.manifest == led.broken_manifest or not led.continues_store():
         return True
     is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
     return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
@@ -145,18 +147,25 @@ class Uploads:
     def close(self) -> None:
         self._thread.shutdown(cancel_futures=True)
 
-    async def next_manifest(self, led: LedPartition) -> NewManifest | None:
-        """Write the files, and return the change that makes them count; None if nothing has changed.
-
-        Raises StoreError, RefusedError and OSError.
-        """
-        log, stored, files = led.log, led.stored, self._index.files(led.log.key)
+    def writer(self) -> Writer:
         quorum_id = self._context.image.quorum_id
         assert quorum_id is not None, "a topic is stored before metadata version 4"
-        writer = Writer(quorum_id, lambda bits: self._context.node.machine.new_id().int % (1 << bits))
+        return Writer(quorum_id, lambda bits: self._context.node.machine.new_id().int % (1 << bits))
+
+    async def next_manifest(self, led: LedPartition, mended: Manifest | None = None) -> NewManifest | None:
+        """Write the files, and return the change that makes them count; None if nothing has changed.
+
+        `mended` is a draft that a repair has made in place of the stored manifest. Raises StoreError, RefusedError and
+        OSError.
+        """
+        log, stored, files = led.log, led.stored, self._index.files(led.log.key)
+        writer = self.writer()
         is_fresh = needs_fresh_copy(led, stored)
         clean_end = log.compaction.clean_end_offset
-        draft = before = await self._first_draft(led, files, stored, is_fresh=is_fresh)
+        if mended is None or is_fresh:
+            draft = before = await self._first_draft(led, files, stored, is_fresh=is_fresh)
+        else:
+            draft, before = mended, None
         if not is_fresh:
             start_offset = stored.start_offset if log.config.is_tiered else log.log_start_offset
             draft = await self._retain(led, files, await files.trim(draft, start_offset))
@@ -194,7 +203,7 @@ class Uploads:
         if not is_fresh and has_gap(led, stored) and (later := await later_manifest(files, led.log, stored.number)):
             return files.next_manifest(later)
         if stored.manifest is not None and stored.has_records and not is_fresh:
-            return replace(await self._index.manifest(led.log.key, stored.manifest), number=stored.number + 1)
+            return replace(await self._index.manifest(led.log.key, stored), number=stored.number + 1)
         offset = max(led.log.log_start_offset, 0 if is_fresh else stored.next_offset)
         return files.empty_manifest(number=stored.number + 1, offset=offset)
 
@@ -242,10 +251,27 @@ class Uploads:
             count += 1
         return draft
 
-    async def _build(self, led: LedPartition, base_offset: int, max_bytes: int) -> StoredObject | None:
+    @asynccontextmanager
+    async def object_again(
+        self, led: LedPartition, base_offset: int, end_offset: int, size_bytes: int | None
+    ) -> AsyncIterator[StoredObject]:
+        """An object for stored offsets from `base_offset` on; it has all up to `end_offset` if their size is known."""
+        size_bytes = objects.OBJECT_BYTES if size_bytes is None else size_bytes + BLOCK_BYTES
+        await self._memory.take(size_bytes)
+        try:
+            if (built := await self._build(led, base_offset, size_bytes, end_offset)) is None:
+                raise StoreError(f"the store has lost offsets from {base_offset} on, and the log can't replace them")
+            yield built
+            self.uploaded_bytes += built.head.size_bytes
+        finally:
+            self._memory.give_back(size_bytes)
+
+    async def _build(
+        self, led: LedPartition, base_offset: int, max_bytes: int, upper_offset: int = MAX_INT64
+    ) -> StoredObject | None:
         """The next object; None if no whole batch is stable."""
         led.check_current()
-        log, offset, end_offset = led.log, base_offset, storable_end(led.log)
+        log, offset, end_offset = led.log, base_offset, min(storable_end(led.log), upper_offset)
         parts: list[bytes | memoryview] = []
         while offset < end_offset and max_bytes > 0:
             found = log.read(offset, max_bytes=min(BLOCK_BYTES, max_bytes), upper_offset=end_offset)

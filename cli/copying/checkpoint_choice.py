@@ -134,10 +134,14 @@ def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, Partition
 
 
 async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bool) -> None:
-    """Raise Failure with every partition that has a missing or damaged file; objects are read, or only looked for."""
+    """Raise Failure with every partition that has a missing or damaged file; objects are read, or only looked for.
+
+    A lost manifest or page fails only the check that reads every byte, because a restore does without it.
+    """
     copies = copies_in(store, checkpoint)
     progress = Progress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
     problems, current_copies = [], CurrentCopies(store, checkpoint)
+    rebuilt: list[str] = []
 
     async def check(job: tuple[str, PartitionFiles, PartitionCopy]) -> None:
         name, files, first_copy = job
@@ -147,7 +151,8 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
             nonlocal offset
             if copy.manifest is None:
                 return
-            manifest, offset = await read_manifest_of(files, copy), max(offset, copy.start_offset)
+            manifest = await read_manifest_of(files, copy, lambda error: rebuilt.append(f"{name}: {error}"))
+            offset = max(offset, copy.start_offset)
             if not reads_objects:
                 await files.check_presence(manifest, offset)
                 return
@@ -169,3 +174,9 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
             "--topics restores other topics, and --checkpoint another checkpoint"
         )
         raise UnusableFilesError(lines_text(heading, sorted(problems)))
+    # A cluster deletes the manifests of all but its last two checkpoints, and that is no loss.
+    if rebuilt and checkpoint.number in (await checkpoint_numbers(store))[0 if checkpoint.token is None else -2 :]:
+        heading = f"checkpoint {checkpoint.number} has lost lists of its files, but all its records can be restored"
+        if reads_objects:
+            raise Failure(lines_text(heading, sorted(rebuilt)))
+        current().notice(lines_text(heading, sorted(rebuilt)))

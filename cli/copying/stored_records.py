@@ -1,15 +1,17 @@
 """Reads a partition's copy as a reader of committed records would see it, in pieces of a few MiB with checked CRCs."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from typing import Final, TypeVar
 
 from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint
 from archive.frames import damaged_file
-from archive.manifests import Manifest
+from archive.lost_index import LOST_FILE, rebuild_manifest
+from archive.manifests import Manifest, entries_from
 from archive.objects import BLOCK_BYTES, ObjectHead
 from archive.partition_files import PartitionFiles
-from archive.store import MissingFileError, Store
+from archive.store import MissingFileError, Store, StoreError
 from broker.replication.fetched import Fetched, visible_batches
 from logstore.log_answers import LogSlice
 from wire.record_batch import RecordBatch
@@ -52,10 +54,21 @@ class CurrentCopies:
         return topic.partitions[files.partition] if topic is not None and topic.has_records else None
 
 
-async def read_manifest_of(files: PartitionFiles, copy: PartitionCopy) -> Manifest:
-    """The manifest of a copy that has one; raises StoreError, also if it lacks some of the copy's offsets."""
+async def read_manifest_of(
+    files: PartitionFiles, copy: PartitionCopy, on_rebuilt: Callable[[StoreError], None] = lambda _: None
+) -> Manifest:
+    """The manifest of a copy that has one; raises StoreError, also if it lacks some of the copy's offsets.
+
+    If the manifest or one of its pages is lost, it is rebuilt from the objects, and `on_rebuilt` gets the failure.
+    """
     assert copy.manifest is not None
-    manifest = await files.read_manifest(copy.manifest)
+    try:
+        manifest = await files.read_manifest(copy.manifest)
+        for page in entries_from(manifest.pages, copy.start_offset):
+            await files.read_page(page)
+    except LOST_FILE as error:
+        manifest = await rebuild_manifest(files, copy, error, now_ms=time.time_ns() // 1_000_000)
+        on_rebuilt(error)
     if manifest.start_offset > copy.start_offset or manifest.end_offset < copy.end_offset:
         place = f"{files.prefix}{copy.manifest} in {files.store.url}"
         raise damaged_file(place, "it has fewer offsets than the checkpoint says")

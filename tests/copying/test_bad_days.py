@@ -84,9 +84,10 @@ async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(k
     for path, data in files.items():
         path.write_bytes(data[:-9] + bytes([data[-9] ^ 1]) + data[-8:])
         assert f"{path.name} in {folder} is damaged" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
-        if path.suffix:
+        if path.suffix:  # a restore does without a manifest or a page
             path.unlink()
-            assert f"{path.name} is missing" in (await kraft(source, "restore", folder, "--prefix", "x", code=1)).err
+            options = ["--prefix", "x"] if path.suffix == ".batches" else ["--dry-run"]
+            assert f"{path.name} is missing" in (await kraft(source, "restore", folder, *options, code=1)).err
         path.write_bytes(data)
     assert ["t"] == source.topic_names
     path = next(path for path, data in files.items() if b"%0100d" % 25 in data)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.remote import checkpoints, commits, leaders, ownership, reads
+from broker.remote import checkpoints, commits, leaders, ownership, reads, repairs
 from tests.api.kafka.raw_client import OPENED
 from tests.archive.stores import seaweed, store_url
 from tests.copying.conftest import kraft, small_objects
@@ -27,6 +27,7 @@ async def quickly(monkeypatch, small_objects):
         (ownership, "RETRY_FIRST_S", 0.01),
         (ownership, "RETRY_MAX_S", 0.05),
         (ownership, "DOUBT_S", 0.1),
+        (repairs, "CHECK_AGAIN_S", 0.1),
         (reads, "FAILURE_KEPT_S", 0.05),
     ):
         monkeypatch.setattr(module, name, seconds)

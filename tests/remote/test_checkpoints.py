@@ -125,7 +125,7 @@ async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(si
     assert ["checkpoint"] * 2 == kinds_in(folder)
 
 
-async def test_r3_a_damaged_manifest_ends_the_sweep(site, folder):
+async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_damaged(site, folder):
     await site.create(**TIERED)
     await site.fill(30)
     await site.free()
@@ -136,7 +136,8 @@ async def test_r3_a_damaged_manifest_ends_the_sweep(site, folder):
     await site.create("other")
     await site.checkpoint()
     assert before == files_in(folder / "topics")
-    assert "nothing more is deleted in the store" in site.reasons()
+    await site.checkpoint()
+    assert {} == files_in(folder / "topics")  # no checkpoint has the deleted topic any more
 
 
 async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_checkpoints(tmp_path, folder):

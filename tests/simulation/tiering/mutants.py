@@ -25,8 +25,8 @@ mutant = MUTANTS.add
 def delete_before_commit() -> Iterator[None]:
     write = uploads.Uploads.next_manifest
 
-    async def write_and_free(self: uploads.Uploads, led: Any) -> Any:
-        change = await write(self, led)
+    async def write_and_free(self: uploads.Uploads, led: Any, *mended: Any) -> Any:
+        change = await write(self, led, *mended)
         if change is not None and led.is_current:
             led.log.delete_records_before(min(change.end_offset, led.log.high_watermark))
         return change

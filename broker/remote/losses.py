@@ -1,0 +1,65 @@
+"""The controller's part when the store has lost files: it has the leaders check what a sweep has missed.
+
+A leader uploads again what its disk has, and reports the rest in health (`repairs.py`). The controller keeps only the
+partitions that are not mended, so that its checkpoints say that they are incomplete.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection
+from typing import Final
+from uuid import UUID
+
+from archive.checkpoints import Gap, GapCause, TopicCopy
+from archive.completeness import with_gaps
+from broker.calls.messages import BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.remote.context import Key, RemoteContext
+from broker.remote.leaders import Leaders
+from wire.errors import RefusedError
+
+CHECK_TIMEOUT_S: Final = 20.0
+CALL_GRACE_S: Final = 5.0
+
+
+class CheckStoredFiles(BrokerCall[list[tuple[UUID, int]]], frozen=True):
+    """See `Leaders.check_files`. A node of release 0.2.0 refuses it, so its partitions stay unmended."""
+
+    partitions: list[tuple[UUID, int]]
+
+
+class Losses:
+    def __init__(self, context: RemoteContext, leaders: Leaders) -> None:
+        self._context = context
+        self._unmended: set[Key] = set()
+        incoming = context.coordinators.calls.incoming
+        incoming.serve(CheckStoredFiles, lambda call: leaders.check_files(call.partitions, CHECK_TIMEOUT_S))
+
+    async def on_sweep(self, lacking: Collection[Key]) -> None:
+        self._unmended = set(lacking)
+        await self.ask_leaders()
+
+    async def ask_leaders(self) -> None:
+        """Forget the partitions that are whole again, or deleted. Without a loss this makes no call."""
+
+        async def ask(leader_id: int, keys: list[Key]) -> None:
+            try:
+                whole = await calls.call(leader_id, CheckStoredFiles(keys), timeout_s=CHECK_TIMEOUT_S + CALL_GRACE_S)
+            except (RefusedError, OutcomeUnknownError):
+                return  # the next checkpoint asks again
+            self._unmended.difference_update(whole)
+
+        calls, image = self._context.coordinators.calls, self._context.image
+        self._unmended = {key for key in self._unmended if image.remote.partition(*key).has_records}
+        by_leader: defaultdict[int, list[Key]] = defaultdict(list)
+        for key in sorted(self._unmended):
+            if (state := image.partition(*key)) is not None and state.leader in image.brokers:
+                by_leader[state.leader].append(key)
+        await asyncio.gather(*(ask(leader_id, keys) for leader_id, keys in by_leader.items()))
+
+    def noted_in(self, topic: TopicCopy) -> TopicCopy:
+        """The topic of a checkpoint, with a gap for each partition that is not mended."""
+        if not self._unmended:
+            return topic
+        lost = [index for index in range(len(topic.partitions)) if (topic.topic_id, index) in self._unmended]
+        return with_gaps(topic, [Gap(partition=index, cause=GapCause.LOST) for index in lost]) if lost else topic

@@ -1,0 +1,200 @@
+"""A leader makes up for files that the store has lost: from its disk if that has the records, and else it reports them.
+
+An object that can be built again byte for byte gets its old name, which also mends the checkpoints that name it. Any
+other repair ends with a new manifest. Invariant (R1): a record leaves the disk only after its object was seen again.
+"""
+
+from contextlib import aclosing, suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from archive import lost_index
+from archive.lost_index import LOST_FILE
+from archive.manifests import Entry
+from archive.names import FileKind
+from archive.partition_files import PartitionFiles
+from archive.store import StoreError, cut_file, missing_file
+from broker.event_log import logger
+from broker.remote.context import RemoteContext
+from broker.remote.index_files import IndexFiles
+from broker.remote.led_partition import LedPartition, Loss
+from broker.remote.reads import trim_command
+from broker.remote.uploads import Uploads, has_gap, needs_fresh_copy, storable_end
+from broker.replication.stored_records import CopyEnd, continues
+from metadata.remote.remote_changes import NewManifest
+from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
+
+CHECK_AGAIN_S: Final = 10.0
+"""While records are lost, so that health notices a file that an operator has put back."""
+_UNKNOWN_BYTES: Final = 2**62
+"""The size of an entry for unknown objects; no file is that large, so it counts as lost."""
+
+
+class Repairs:
+    """All methods raise StoreError, RefusedError and OSError."""
+
+    def __init__(self, context: RemoteContext, index: IndexFiles, uploads: Uploads) -> None:
+        self._context = context
+        self._index = index
+        self._uploads = uploads
+
+    async def freeable_offset(self, led: LedPartition, wanted_offset: int) -> int:
+        """How far the disk may be freed, at most to `wanted_offset`: up to the first object that is missing or cut."""
+        stored, key = led.stored, led.log.key
+        files, offset = self._index.files(key), max(led.log.log_start_offset, stored.start_offset)
+        if offset >= wanted_offset or not stored.has_records:
+            return min(offset, wanted_offset)
+        try:
+            async with aclosing(self._index.objects(key, await self._index.manifest(key, stored), offset)) as entries:
+                async for entry in entries:
+                    # Reading the last byte costs one request. A listing would have all of the partition's files.
+                    await files.store.read(files.prefix + entry.name, _file_bytes(entry) - 1, _file_bytes(entry))
+                    if (offset := entry.end_offset) >= wanted_offset:
+                        break
+        except LOST_FILE:
+            self._index.doubted.add(key)
+        return min(offset, wanted_offset)
+
+    async def repair(self, led: LedPartition) -> NewManifest | None:
+        """Look for all files of the partition, mend what can be mended, and note the rest in `led.loss`.
+
+        Returns the change that makes a repair count, if that needs one.
+        """
+        stored, files = led.stored, self._index.files(led.log.key)
+        if not stored.has_records or has_gap(led, stored) or needs_fresh_copy(led, stored):
+            led.loss = None  # the stored manifest is about to be replaced, so its files do not matter
+            return await self._uploads.next_manifest(led)
+        sizes = await files.store.sizes(files.prefix)
+        entries, index_error = await self._entries(led, files, stored)
+        lost = {entry for entry in entries if sizes.get(files.prefix + entry.name, -1) < _file_bytes(entry)}
+        led.check_current()
+        if not led.log.config.is_tiered and (lost or index_error):
+            error = index_error or _error_of(files, next(entry for entry in entries if entry in lost), sizes)
+            return await self._copy_afresh(led, stored, error)
+        mended: list[Entry] = []
+        gone: list[Entry] = []
+        for entry in entries:
+            copies = await self._upload_again(led, files, entry, stored) if entry in lost else [entry]
+            mended += copies or [entry]
+            gone += [] if copies else [entry]
+        _check_unchanged(led, stored)
+        if gone:
+            is_listed = gone[0].name != stored.manifest
+            self._note_loss(led, gone, _error_of(files, gone[0], sizes) if is_listed else index_error)
+        else:
+            led.loss = None
+        if (mended == entries and index_error is None) or any(entry.name == stored.manifest for entry in gone):
+            return None
+        return await self._write_manifest(led, files, stored, mended)
+
+    async def _entries(
+        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition
+    ) -> tuple[list[Entry], StoreError | None]:
+        """The copy's objects, and the failure of its manifest or of a page if one is lost.
+
+        Offsets whose objects are not known either get an entry with the manifest's name, which counts as lost.
+        """
+        assert stored.manifest is not None
+        key, start_offset, log = led.log.key, stored.start_offset, led.log
+        try:
+            manifest = await files.read_manifest(stored.manifest)  # not from the cache, which hides a loss
+            return [entry async for entry in files.objects_from(manifest, start_offset)], None
+        except LOST_FILE as error:
+            index_error = error
+        with suppress(*LOST_FILE):
+            manifest = await self._index.manifest(key, stored)
+            return [entry async for entry in self._index.objects(key, manifest, start_offset)], index_error
+        # Objects are lost as well. The disk can replace all from its start on, so the chain need only reach it.
+        candidates = await lost_index.find_candidates(files, stored.manifest, now_ms=self._now_ms)
+        led.check_current()
+        joint = CopyEnd(max(log.log_start_offset, start_offset), -1, UNKNOWN_CRC)
+        if start_offset < log.log_start_offset:
+            ends = sorted(CopyEnd(entry.end_offset, epoch, UNKNOWN_CRC) for entry, epoch, _ in candidates)
+            reaching = (end for end in ends if log.log_start_offset <= end.offset <= stored.end_offset)
+            joint = next((end for end in reaching if continues(log, end)), joint)
+        entries = lost_index.chain(candidates, start_offset, joint.offset, joint.leader_epoch)
+        known_from = entries[0].base_offset if entries else joint.offset
+        before, after = (
+            [Entry(stored.manifest, base_offset, end_offset, _UNKNOWN_BYTES, -1)] if base_offset < end_offset else []
+            for base_offset, end_offset in ((start_offset, known_from), (joint.offset, stored.end_offset))
+        )
+        return [*before, *entries, *after], index_error
+
+    async def _copy_afresh(self, led: LedPartition, stored: StoredPartition, error: StoreError) -> NewManifest | None:
+        """A compacted log is whole on the disk. A copy of a part would mix two states of its compaction."""
+        led.broken_manifest = stored.manifest
+        if not needs_fresh_copy(led, led.stored):
+            raise StoreError(f"{error}, and no new copy can be made now")
+        logger().warning("stored copy replaced", log=led.log.name, reason=str(error))
+        return await self._uploads.next_manifest(led)
+
+    async def _upload_again(
+        self, led: LedPartition, files: PartitionFiles, lost: Entry, stored: StoredPartition
+    ) -> list[Entry]:
+        """The objects that replace a lost one; none if the disk does not have all of its records."""
+        offset, copies = max(lost.base_offset, stored.start_offset), []
+        if offset < led.log.log_start_offset:
+            return []
+        if storable_end(led.log) < lost.end_offset or not led.continues_store():
+            raise StoreError(f"the store has lost offsets from {offset} on, and the log can't replace them yet")
+        while offset < lost.end_offset:
+            size_bytes = None if lost.size_bytes == _UNKNOWN_BYTES else lost.size_bytes
+            async with self._uploads.object_again(led, offset, lost.end_offset, size_bytes) as built:
+                head = built.head
+                sized = replace(lost, size_bytes=head.size_bytes, head_bytes=built.head_bytes)
+                entry = replace(sized, base_offset=offset, end_offset=head.end_offset, newest_ms=head.newest_ms)
+                if entry != lost:
+                    name = self._uploads.writer().new_name(stored.number + 1, FileKind.OBJECT)
+                    entry = replace(entry, name=name, stored_ms=lost.stored_ms or self._now_ms)
+                await files.store.put(files.prefix + entry.name, built.data)
+            copies.append(entry)
+            offset = entry.end_offset
+        logger().warning("lost object stored again", log=led.log.name, offset=copies[0].base_offset, end_offset=offset)
+        return copies
+
+    async def _write_manifest(
+        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, entries: list[Entry]
+    ) -> NewManifest | None:
+        draft = files.empty_manifest(number=stored.number + 1, offset=stored.start_offset)
+        for entry in entries:
+            draft = await files.add_entry(draft, entry, self._uploads.writer())
+        _check_unchanged(led, stored)
+        last_crc = self._context.image.remote.last_crc(*led.log.key)
+        logger().warning("manifest written again", log=led.log.name)
+        return await self._uploads.next_manifest(
+            led, replace(draft, last_leader_epoch=stored.last_leader_epoch, last_crc=last_crc)
+        )
+
+    def _note_loss(self, led: LedPartition, gone: list[Entry], error: StoreError | None) -> None:
+        log = led.log
+        first_offset = max(gone[0].base_offset, led.stored.start_offset)
+        end_offset = min(gone[-1].end_offset, log.log_start_offset)
+        offsets = f"{'some of the ' if len(gone) > 1 else ''}offsets {first_offset} to {end_offset - 1}"
+        more = f", and {len(gone) - 1} more files are lost" if len(gone) > 1 else ""
+        reason = (
+            f"{offsets} of {log.name} are on no disk, and {error}{more}. Put that back from a copy of the store, or "
+            f"give up all records before offset {end_offset} with {trim_command(log, end_offset)}"
+        )
+        if led.loss is None or led.loss.reason != reason:
+            logger().error("stored records lost", log=log.name, reason=reason)
+        led.loss = Loss(reason, end_offset, self._context.now_s + CHECK_AGAIN_S)
+
+    @property
+    def _now_ms(self) -> int:
+        return self._context.node.machine.clock.wall_ms()
+
+
+def _check_unchanged(led: LedPartition, stored: StoredPartition) -> None:
+    led.check_current()
+    if led.stored.number != stored.number:
+        raise StoreError("the partition has got another manifest while its files were checked")
+
+
+def _file_bytes(entry: Entry) -> int:
+    return entry.head_bytes + entry.size_bytes
+
+
+def _error_of(files: PartitionFiles, lost: Entry, sizes: dict[str, int]) -> StoreError:
+    key = files.prefix + lost.name
+    return cut_file(files.store, key, _file_bytes(lost)) if key in sizes else missing_file(files.store, key)
