@@ -28,6 +28,7 @@ from cli.copying.checkpoint_texts import (
     contents_text,
     lines_text,
     names_text,
+    note_empty_topics,
     size_of,
     time_text,
 )
@@ -163,8 +164,6 @@ async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint
         notice(
             f"These topics were mirrors, and have only what had been copied from their source: {names_text(mirrors)}."
         )
-    if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
-        notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")
     for line in await passed_over_lines(store, checkpoint, source.pattern, prefix):
         notice(line)
     return checkpoint
@@ -177,6 +176,7 @@ def _name(checkpoint: Checkpoint) -> str:
 async def _check(source: _Source) -> None:
     store = open_store(source.url)
     checkpoint = await _choose(store, source)
+    note_empty_topics(checkpoint)
     async with explaining_deletion(store, checkpoint):
         await check_files(store, checkpoint, reads_objects=True)
     text = f"Every byte of {_name(checkpoint)} is intact: {contents_text(checkpoint)}, {size(size_of(checkpoint))}."
@@ -225,6 +225,7 @@ async def _take_back(source: _Source) -> None:
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
     """Returns a line for each item that was not restored."""
+    note_empty_topics(checkpoint)
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     await check_files(store, checkpoint, reads_objects=False)
     topics = TopicRestore(client, store, checkpoint, choices)

@@ -12,11 +12,12 @@ from broker.remote.ownership import Ownership
 from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import StoredReads
 from broker.remote.searches import StoredSearches
-from broker.remote.take_over import TakeOver, TakeOverPlan, unopened_topics
+from broker.remote.take_over import TakeOver, TakeOverPlan, marked_topics
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import StoreReport
 from metadata.delta import Delta
 from metadata.image import Image
+from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
 
 
 class StoreService:
@@ -36,7 +37,7 @@ class StoreService:
         self.forgotten = ForgottenRecords(context, self.ownership)
         self._checkpoint = context.image.remote.checkpoint
         self._was_used = False
-        self._unopened = unopened_topics(context.image)
+        self._find_marked_topics(context.image)
         tasks.start(self.ownership.run(is_used), "ownership of the store")
         tasks.start(self.leaders.run(is_used), "stored partitions")
         tasks.start(self.leaders.commits.run(), "commits of manifests")
@@ -55,10 +56,14 @@ class StoreService:
             self.ownership.look_soon()
         if delta.remote_changed or delta.changed_configs:
             self.forgotten.on_image_change()
-        if delta.created_topics or (self._unopened and (delta.changed_configs or delta.deleted_topics)):
-            self._unopened = unopened_topics(image)
+        if delta.created_topics or delta.changed_configs or delta.deleted_topics:
+            self._find_marked_topics(image)
         if delta.deleted_topics or delta.changed_brokers:
             self.producers.forget_closed()
+
+    def _find_marked_topics(self, image: Image) -> None:
+        self._unopened = marked_topics(image, TAKE_OVER_MARK)
+        self._damaged = marked_topics(image, DAMAGED_SOURCE)
 
     def _on_owned(self) -> None:
         self.leaders.check_soon()
@@ -82,6 +87,12 @@ class StoreService:
         if self.reads.trouble is not None:
             troubles.append(self.reads.trouble)
         notices = []
+        if self._damaged and self._context.controller.is_active:
+            others = f" and of {len(self._damaged) - 1} more topics" if len(self._damaged) > 1 else ""
+            notices.append(
+                f"a take-over could not copy the records of {self._damaged[0]}{others}, because a file in the store is "
+                f"damaged. Such a topic is read-only, and `kraft topic delete {self._damaged[0]}` gives it up"
+            )
         if count := self.checkpoints.foreign_count:
             notices.append(
                 f"the store has {count} files that were written before a take-over or a recovery, after the last "

@@ -52,10 +52,11 @@ class TakeOverPlan(NamedTuple):
     """Whether the cluster keeps its topics as they are, and takes nothing from the checkpoint."""
 
 
-def unopened_topics(image: Image) -> list[str]:
-    """The names of the topics that a take-over has copied, and that are still read-only."""
-    topics = image.topics.values()
-    return sorted(topic.name for topic in topics if topic.configs.get(MIRROR_SOURCE, "").startswith(TAKE_OVER_MARK))
+def marked_topics(image: Image, mark: str) -> list[str]:
+    """The names of the topics that a take-over has left read-only with `TAKE_OVER_MARK` or `DAMAGED_SOURCE`."""
+    return sorted(
+        topic.name for topic in image.topics.values() if topic.configs.get(MIRROR_SOURCE, "").startswith(mark)
+    )
 
 
 def _left_in_store(copy: TopicCopy, name: str) -> TopicCopy:
@@ -83,7 +84,7 @@ class TakeOver:
             await ownership.look()
         store = ownership.store
         if ownership.is_owner:
-            if unopened_topics(image) or (ownership.newest is not None and ownership.newest.is_take_over):
+            if marked_topics(image, TAKE_OVER_MARK) or (ownership.newest is not None and ownership.newest.is_take_over):
                 return None
             raise StoreConflictError(f"this cluster owns {store.url} already: to copy from it, leave out --take-over")
         numbers = await checkpoint_numbers(store)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from archive.checkpoints import Checkpoint, TopicCopy
 from archive.completeness import is_complete, lack_lines
+from cli.terminal.invocation import current
 from cli.terminal.rendering import count
 
 NAMED_MAX: Final = 5
@@ -68,3 +69,9 @@ def lines_text(heading: str, lines: Sequence[str]) -> str:
     """The message of a failure with many causes."""
     more = len(lines) - NAMED_MAX
     return "\nkraft: ".join([heading, *lines[:NAMED_MAX], *([f"and {more:,} more"] if more > 0 else [])])
+
+
+def note_empty_topics(checkpoint: Checkpoint) -> None:
+    """Name the topics that a restore creates without records."""
+    if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
+        current().notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")

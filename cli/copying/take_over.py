@@ -17,7 +17,7 @@ from archive.store import Store
 from cli.client.cluster_partitions import list_topics, topic_path
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying import state_restore
-from cli.copying.checkpoint_texts import lines_text, names_text, time_text
+from cli.copying.checkpoint_texts import lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics
 from cli.copying.schema_restore import schemas_to_restore
@@ -57,6 +57,7 @@ async def take_over(
     _check_expiry(checkpoint, choices, present_ids)
     _check_compacted(client, checkpoint, own)
     copied = keep_topics(checkpoint, lambda topic: not is_adoptable(topic) and topic.name not in own)
+    note_empty_topics(copied)
     damaged = await find_damaged_topics(store, copied, known_names)
     if damaged.reasons:
         adoption["damaged_topics"] = damaged.new_names
@@ -199,11 +200,12 @@ def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) 
         and any(end_of(client, topic.name, at) < copy.end_offset for at, copy in enumerate(topic.partitions))
     ]
     if older:
-        heading = (
-            "the store has newer records of these compacted topics than this cluster, and nothing was changed: delete "
-            "the topics here, then they are copied from the store. If a rehearsal wrote them, add --after-rehearsal"
+        raise Failure(
+            "the store has newer records of some compacted topics than this cluster, and nothing was changed. If a "
+            "rehearsal wrote them, add --after-rehearsal. Otherwise give up this cluster's records of them with "
+            f"`kraft topic delete {' '.join(older)}`, and run this again: it copies them from the store",
+            ExitCode.CONFLICT,
         )
-        raise Failure(lines_text(heading, older), ExitCode.CONFLICT)
 
 
 def _age_ms(checkpoint: Checkpoint) -> int:

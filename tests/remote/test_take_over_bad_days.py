@@ -143,6 +143,7 @@ async def test_a_damaged_topic_does_not_block_the_others(tmp_path, folder, kraft
         for _ in range(3):
             await site.checkpoint()
         assert path.exists()
+        await until(lambda: "could not copy the records of table" in " ".join(site.node.health().notices))
         path.write_bytes(intact)
         await kraft(site, *shlex.split(re.search(r"`kraft (restore [^`]+)`", error)[1]))
         assert before[1] == await site.read("mended-table-damaged" if has_intact_earlier_copy else "mended-table")
