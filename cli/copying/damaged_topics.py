@@ -2,6 +2,7 @@
 
 The damaged copy stays in the store as a read-only topic, so no file is deleted that an operator might still mend. If
 the previous checkpoint has an intact copy, the topic comes back from there, and the damaged copy gets another name.
+An uncompacted topic is adopted also if it lacks a file, and the command names that file.
 """
 
 import shlex
@@ -87,6 +88,33 @@ async def find_damaged_topics(store: Store, checkpoint: Checkpoint, known: Seque
 def _has_compacted_records(topic: TopicCopy) -> bool:
     """An empty earlier copy is no replacement: applications would take the topic for an empty table."""
     return not is_adoptable(topic) and any(copy.manifest is not None for copy in topic.partitions)
+
+
+async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, list[str]]:
+    """By topic name, a line for each partition that lacks a file, among those whose records stay in the store.
+
+    The objects are only looked for, since a take-over must not take longer with more records.
+    """
+    jobs = [
+        (topic, index)
+        for topic in filter(is_adoptable, checkpoint.topics)
+        for index, copy in enumerate(topic.partitions)
+        if copy.manifest is not None
+    ]
+    progress, lines = Progress("Checked", len(jobs)), dict[str, list[str]]()
+
+    async def check(job: tuple[TopicCopy, int]) -> None:
+        topic, index = job
+        files, copy = PartitionFiles(store, topic.topic_id, index), topic.partitions[index]
+        try:
+            await files.check_sizes(await read_manifest_of(files, copy), copy.start_offset)
+        except (MissingFileError, DamagedFileError) as error:
+            lines.setdefault(topic.name, []).append(f"a part of {topic.name}-{index}: {error}")
+        progress.add(partitions=1)
+
+    with progress.line:
+        await run_jobs(jobs, check)
+    return lines
 
 
 async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:

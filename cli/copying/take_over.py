@@ -19,7 +19,7 @@ from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.copying import state_restore
 from cli.copying.checkpoint_texts import lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
-from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics
+from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics, find_lost_objects
 from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
@@ -66,6 +66,10 @@ async def take_over(
     await topics.check()
     schemas = schemas_to_restore(client, checkpoint)
     groups = _without_present_offsets(damaged.without_damage(checkpoint), present)
+    lost = await find_lost_objects(store, checkpoint)
+    if lost:
+        heading = "The store has lost files. Unless a disk has their records, readers will wait there"
+        current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     _confirm(client, store, groups, damaged, is_newest=newest_number == checkpoint.number)
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
@@ -77,7 +81,10 @@ async def take_over(
     _send(client, "take-over", plan)
     topics.open()
     _finish(client)
-    return damaged.problems(store.url) + problems
+    # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
+    lacking = sorted(line for name, lines in lost.items() if name not in own for line in lines)
+    advice = "Put it back, or let `kraft status` name the command that gives up the records"
+    return [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *problems]
 
 
 def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:

@@ -180,6 +180,23 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
     await until(lambda: not site.reasons())
 
 
+@pytest.mark.parametrize("kind", ["batches", "manifest"])
+async def test_a_take_over_names_a_lost_object_and_does_without_a_manifest(tmp_path, folder, kraft, kind):
+    async with stored_site(tmp_path / "lost", folder) as former:
+        written = (await fill(former, 30))[2]
+        manifest = former.stored().manifest
+    path = objects_in(folder)[0] if kind == "batches" else next(folder.rglob(manifest))
+    path.unlink()
+    async with stored_site(tmp_path / "new", folder) as site:
+        ended = await kraft(site, "restore", folder, "--take-over", "-y", code=int(kind == "batches"))
+        if kind == "batches":
+            assert f"{path.name} is missing" in ended.err
+            await run_advice(site, kraft)
+            written = written[8:]
+        assert written == (await site.read())[2]
+        await until(lambda: not site.reasons())
+
+
 def test_r2_a_chain_takes_the_newest_copy_and_does_not_guess_between_histories():
     def candidate(name, base_offset, end_offset, epoch, number):
         return Candidate(Entry(name, base_offset, end_offset, 1, 0), epoch, (True, number))
