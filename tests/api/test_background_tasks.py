@@ -2,8 +2,14 @@
 
 import asyncio
 
+import pytest
+from msgspec import structs
+
 from api.http.consumers.instances import INSTANCES
 from api.http.groups import lag_history
+from api.http.protocol.errors import ApiError
+from api.http.routing.context import CONTEXT
+from metadata.image import Endpoint
 from tests.api.http.real_groups import group_cluster
 from tests.waiting import until
 
@@ -41,3 +47,12 @@ async def test_a_client_may_delete_an_expired_instance_while_the_sweep_ends_anot
         first.last_used_s = second.last_used_s = third.last_used_s = float("-inf")
         await until(lambda: third.is_over or served.node.failure)
         assert served.node.failure is None
+
+
+async def test_a_broker_with_an_invalid_host_is_unreachable_and_no_bug_of_the_node_that_asks_it(tmp_path):
+    """The lag history asks other nodes. The host is refused before any lookup, since one of its labels is empty."""
+    async with group_cluster(tmp_path, size=1) as api:
+        served = api.cluster.nodes[0]
+        broker = structs.replace(served.node.image.brokers[1], http=Endpoint("empty..label", 1))
+        with pytest.raises(ApiError, match="broker 1 did not answer"):
+            await served.http._app[CONTEXT].forwarder.get(broker, "/topics", timeout_s=30, as_node=True)

@@ -132,7 +132,7 @@ class Forwarder:
         except TimeoutError:
             message = f"broker {leader.broker_id} did not answer within {timeout_s:.1f} s"
             raise StaleRouteError(503, RETRIABLE, message) from None
-        except (aiohttp.ClientError, OSError) as error:
+        except (aiohttp.ClientError, OSError, ValueError) as error:  # ValueError: its advertised host is no host name
             message = f"broker {leader.broker_id} did not answer: {_error_text(error)}"
             raise StaleRouteError(503, RETRIABLE, message) from None
 
