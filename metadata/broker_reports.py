@@ -123,8 +123,8 @@ class MovedGroup(Struct, frozen=True):
 
     group_id: bounds.RequestedNameField
     partition: bounds.RequestedNameField
-    from_offset: int
-    to_offset: int
+    from_offset: bounds.LogIndexField
+    to_offset: bounds.LogIndexField
     has_more: bool = False
     """Commits of other partitions were moved too."""
 
