@@ -15,7 +15,7 @@ from metadata import codec
 from metadata.applying.apply import apply
 from metadata.delta import Delta
 from metadata.directory_proofs import has_passed, position_of
-from metadata.image import Image
+from metadata.image import LATEST_METADATA_VERSION, Image
 
 OnImage = Callable[[Image, Delta], None]
 
@@ -51,8 +51,11 @@ class ClusterImage:
         try:
             proposal = codec.decode_proposal(command)
         except codec.MalformedMetadataError as error:  # the checksum is right: another version wrote it
-            raise ForeignMetadataError(f"entry {index}: {error}") from None
+            raise ForeignMetadataError.of_unreadable(f"entry {index}: {error}") from None
         applied = apply(self._applied, index, proposal)
+        if (version := applied.image.cluster_metadata_version) > LATEST_METADATA_VERSION:
+            # This release might read the next entries, but apply them differently from the other nodes.
+            raise ForeignMetadataError.of_later_version(version)
         self._publish(applied.image, applied.delta)
         return applied.answer
 
@@ -64,8 +67,10 @@ class ClusterImage:
         """Replace the image by a snapshot. Runs on the quorum's thread."""
         try:
             image = codec.decode_snapshot(snapshot)
+        except codec.LaterVersionError as error:
+            raise ForeignMetadataError.of_later_version(error.version) from None
         except codec.MalformedMetadataError as error:
-            raise ForeignMetadataError(f"snapshot {index}: {error}") from None
+            raise ForeignMetadataError.of_unreadable(f"snapshot {index}: {error}") from None
         if image.cluster_id != self._applied.cluster_id:
             raise ConfigError(
                 f"the metadata is that of cluster {image.cluster_id}, but this node belongs to "

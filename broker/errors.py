@@ -4,6 +4,8 @@ After a `RefusedError` nothing was written. After an `OutcomeUnknownError` the r
 never report it as failed.
 """
 
+from kraft.errors import UnreadableStateError
+from metadata.image import LATEST_METADATA_VERSION
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -16,14 +18,22 @@ class OutcomeUnknownError(Exception):
         self.message = message
 
 
-class ForeignMetadataError(Exception):
-    """The metadata is intact but in another version's format; the node stops and says what to do."""
+class ForeignMetadataError(UnreadableStateError):
+    """The metadata is intact but in another release's format; the node stops and says what to do."""
 
-    def __init__(self, detail: str) -> None:
-        super().__init__(
-            f"the cluster's metadata in the node's directory is not in the format of this version of Kraft ({detail}); "
-            "nothing was changed. Start every node with the version that wrote it, or give this version an empty data "
-            "directory: the data of versions under development is not carried over"
+    @classmethod
+    def of_unreadable(cls, detail: str) -> "ForeignMetadataError":
+        return cls(
+            f"the cluster's metadata is not in the format of this version of Kraft ({detail}); nothing was changed. "
+            "A later release has probably written it. Start every node with the version that wrote it, or a later one"
+        )
+
+    @classmethod
+    def of_later_version(cls, version: int) -> "ForeignMetadataError":
+        return cls(
+            f"this node is too old for its cluster: `kraft cluster upgrade` has raised the metadata version to "
+            f"{version}, and this release of Kraft reads versions up to {LATEST_METADATA_VERSION}. Install the release "
+            "that the other nodes run, and start this node again; keep its directories, whose data is intact"
         )
 
 

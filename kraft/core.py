@@ -27,7 +27,15 @@ from pysyncobj import SyncObjConf
 
 from kraft.disk import Disk, PosixDisk
 from kraft.entry_kinds import EntryKind
-from kraft.errors import DamagedError, NotLeader, OtherHistoryError, OutcomeUnknown, QuorumError, WrongVotersError
+from kraft.errors import (
+    DamagedError,
+    NotLeader,
+    OtherHistoryError,
+    OutcomeUnknown,
+    QuorumError,
+    UnreadableStateError,
+    WrongVotersError,
+)
 from kraft.formation import open_journal
 from kraft.journal import FILE_NAME as JOURNAL_FILE
 from kraft.pinned_syncobj import LEADER
@@ -390,7 +398,7 @@ class Core(VoterChanges):
     def _fail(self, failure: BaseException) -> None:
         """Stop for good and end all open proposals with OutcomeUnknown."""
         self.failure = failure
-        if not isinstance(failure, OtherHistoryError):  # no bug: the owner logs it, and starts the node again
+        if not isinstance(failure, OtherHistoryError | UnreadableStateError):  # no bugs: the owner says what happened
             logger.critical("metadata quorum of node %d failed", self.config.node_id, exc_info=failure)
         self._settle_all()
         self._call_safely(self._on_failure, failure)

@@ -74,3 +74,7 @@ class DamagedError(Exception):
             f"node with --format; it catches up from the leader before it votes again."
         )
         self.path = path
+
+
+class UnreadableStateError(Exception):
+    """The state machine refuses an intact entry or snapshot that another release wrote; the message says what to do."""

@@ -17,7 +17,7 @@ from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, StoredAccess
 from metadata.answers import AdminAnswer, AnswerWindow
 from metadata.commands import Proposal
-from metadata.image import Broker, Configs, Image, Timelines, Topic
+from metadata.image import LATEST_METADATA_VERSION, Broker, Configs, Image, Timelines, Topic
 from metadata.remote.remote_state import NO_REMOTE_STATE, RemoteState
 from metadata.requests import Envelope
 from wire.errors import ErrorCode, RefusedError
@@ -33,6 +33,16 @@ _T = TypeVar("_T")
 
 class MalformedMetadataError(ValueError):
     """The bytes have another format version, are truncated, or hold a value out of bounds."""
+
+
+class LaterVersionError(MalformedMetadataError):
+    """The snapshot is of a metadata version that this release does not know."""
+
+    def __init__(self, version: int) -> None:
+        super().__init__(
+            f"a snapshot of metadata version {version}; this release reads up to {LATEST_METADATA_VERSION}"
+        )
+        self.version = version
 
 
 class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -205,6 +215,9 @@ def _decode_snapshot_body(body: memoryview) -> _Snapshot:
                 values[name] = tuple(items(name))
             else:
                 values[name] = _decode_value(_snapshot_fields[name], following(), f"snapshot: {name}")
+            # The version stands before the topics and brokers, whose new fields would be refused without the reason.
+            if name == "cluster_metadata_version" and values[name] > LATEST_METADATA_VERSION:
+                raise LaterVersionError(values[name])
         parts = _Snapshot(**values)
     except MalformedMetadataError:
         raise
