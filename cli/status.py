@@ -239,15 +239,17 @@ def _local_reasons(nodes: list[dict[str, Any]]) -> list[str]:
 
 
 def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
-    quorum = client.get(f"{CLUSTER}/quorum")
+    quorum = _quorum_at_a_node_with_metadata(client)
     document["leader_id"] = leader = quorum.get("leader_id")
     voters = {voter["node_id"] for voter in quorum.get("voters", ())}
-    document["metadata_version"] = read_version(client)
     health = client.get(f"{CLUSTER}/health?limit=1")
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
     for reason in health.get("reasons", ()):
         if not (down := nodes_called_down(reason)) or not away.issuperset(down):  # else it is in the reasons already
             document["reasons"].append(reason)
+    if quorum.get("last_applied") == 0:
+        return  # no node has metadata, so none knows more
+    document["metadata_version"] = read_version(client)
     document |= {name: health.get(name) for name in COUNTS}
     document["internal_topics"] = _internal_topics(client)
     nodes = document["nodes"]
@@ -269,6 +271,16 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
             row["role"] = "leader"
     document["troubled_partitions"] = _troubled_partitions(document, client)
     _mark_draining(nodes, document["troubled_partitions"])
+
+
+def _quorum_at_a_node_with_metadata(client: HttpClient) -> dict[str, Any]:
+    """Turn the client to the first node that has any metadata, and return the quorum as that node sees it."""
+    quorum: dict[str, Any] = client.get(f"{CLUSTER}/quorum")
+    for _ in client.servers[1:]:
+        if quorum.get("last_applied") == 0:
+            client.next_server()
+            quorum = client.get(f"{CLUSTER}/quorum")
+    return quorum
 
 
 def _hints(health: Mapping[str, Any], brokers: Sequence[Row]) -> list[str]:

@@ -6,6 +6,7 @@ disk.
 
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from metadata.broker_reports import (
     NO_TROUBLES,
@@ -17,6 +18,8 @@ from metadata.broker_reports import (
     Unserved,
     full_disks_of,
 )
+
+RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be saved"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,20 +184,24 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
 def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
     """The state of the quorum as this node sees it. A majority that can communicate has a leader or elects one."""
     unreached = sorted(set(view.voters) & set(view.unreached))
-    if leader_id is not None:
-        if leader_id in view.unreached and not view.has_controller_session:
-            yield _cut_reason(*sorted((view.node_id, leader_id)))
-    elif 2 * len(unreached) >= len(view.voters):
-        yield "the metadata quorum has no leader: start more of its voters" + (
-            f"; node {view.node_id} does not reach {unreached}" if unreached else ""
+    has_lost_leader = leader_id in view.unreached and not view.has_controller_session
+    if (leader_id is None or has_lost_leader) and 2 * len(unreached) >= len(view.voters):
+        # This node can't tell voters that are lost from voters behind a cut link, which may be running the cluster.
+        yield "the metadata quorum has no leader: start the other voters" + (
+            f", or mend the network; node {view.node_id} does not reach {unreached}" if unreached else ""
         )
-        yield "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved"
+        yield f"only if a majority of the voters is lost for good: {RECOVERY_ADVICE}"
+    elif leader_id is not None:
+        if has_lost_leader:
+            yield _cut_reason(*sorted((view.node_id, leader_id)))
     elif not view.has_committed_directory and len(view.voters) == 1:
         yield "the only voter has lost its metadata: `kraft quorum recover --dry-run` shows what the other nodes have"
     elif unreached and not view.has_controller_session:
         yield from (_cut_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:
-        yield "the metadata quorum has no leader yet: its voters elect one"
+        # Voters that have started with empty disks are connected, but can't vote.
+        yield "the metadata quorum has no leader yet: its voters elect one; start the other voters if any is down"
+        yield f"only if a majority of the voters is lost for good, or has lost its disks: {RECOVERY_ADVICE}"
 
 
 def _cut_reason(one: int, other: int) -> str:

@@ -133,12 +133,13 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
     assert [advice] == health(world).reasons
 
 
-def test_a_quorum_without_a_leader_and_an_offline_disk_are_named():
+@pytest.mark.parametrize("leader_id", [None, 3])
+def test_a_quorum_without_a_leader_and_an_offline_disk_are_named(leader_id):
     unreached = view(unreached=(2, 3), has_controller_session=False)
-    found = health(cluster(), leader_id=None, disk_reasons=["/data is offline"], view=unreached)
+    found = health(cluster(), leader_id=leader_id, disk_reasons=["/data is offline"], view=unreached)
     assert [
-        "the metadata quorum has no leader: start more of its voters; node 1 does not reach [2, 3]",
-        "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved",
+        "the metadata quorum has no leader: start the other voters, or mend the network; node 1 does not reach [2, 3]",
+        "only if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved",
         "/data is offline",
     ] == found.reasons
     assert not found.healthy
@@ -154,7 +155,10 @@ def test_a_cluster_that_has_grown_or_was_recovered_names_what_is_still_on_one_no
 
 
 def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():
-    assert ["the metadata quorum has no leader yet: its voters elect one"] == health(cluster(), leader_id=None).reasons
+    waiting, last_resort = health(cluster(), leader_id=None).reasons
+    assert waiting.startswith("the metadata quorum has no leader yet: its voters elect one")
+    assert last_resort.startswith("only if")
+    assert "has lost its disks: `kraft quorum recover --dry-run`" in last_resort
 
 
 @pytest.mark.parametrize("leader_id", [None, 3])

@@ -16,6 +16,7 @@ from api.http.protocol.query import check_no_query
 from api.http.routing.context import context_of
 from api.http.routing.paths import path_text
 from api.http.routing.route import READING_METHODS, route_of
+from api.http.routing.without_metadata import check_metadata
 from broker.access.audit import REQUESTER
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """
     context, route = context_of(request), route_of(request)
     node, settings = context.node, context.settings
+    check_metadata(node, route)  # before the login, which needs the cluster's users
     client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
     if client is None:
         node.counts.http_requests += 1

@@ -1,0 +1,52 @@
+"""What a node answers while it has no metadata, or does not know whether its metadata is the latest.
+
+A node with an empty disk has the image of a cluster without topics, users and features until the quorum has a leader.
+An answer from that image, such as "this topic does not exist", would be wrong, and clients do not retry it. So they
+get 503 instead. The Kafka listeners need nothing of the kind: they answer no request until the broker is in service.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
+
+if TYPE_CHECKING:
+    from api.http.routing.route import Route
+    from broker.node import Node
+
+_CLUSTER: Final = "/v3/clusters/{cluster_id}"
+ALWAYS_SERVED: Final = frozenset(
+    {
+        "/",
+        "/metrics",
+        "/v3/clusters",
+        _CLUSTER,
+        f"{_CLUSTER}/health",
+        f"{_CLUSTER}/quorum",
+        f"{_CLUSTER}/quorum:recover",
+    }
+)
+"""With these routes and the open ones, an operator finds out what is wrong and recovers the cluster."""
+
+
+def check_metadata(node: Node, route: Route | None) -> None:
+    """Raise 503 if the route needs metadata and the node has none."""
+    if not node.image.brokers and route is not None and _needs_metadata(route):
+        raise _try_again(node, route, "has no metadata yet")
+
+
+def doubt_absence(node: Node, route: Route | None, error: ApiError) -> ApiError:
+    """Return 503 for a 404 of a node that has not registered yet: the thing may have been created while it was down."""
+    if error.status == 404 and node.broker_epoch is None and route is not None and _needs_metadata(route):
+        return _try_again(node, route, "does not have the latest metadata yet")
+    return error
+
+
+def _needs_metadata(route: Route) -> bool:
+    return not route.is_open and route.path not in ALWAYS_SERVED
+
+
+def _try_again(node: Node, route: Route, state: str) -> ApiError:
+    message = f"node {node.broker_id} {state}: try again, or ask another node; `kraft status` says what it waits for"
+    return ApiError(503, RETRIABLE, message, outcome=Outcome.NOT_WRITTEN if route.is_write else None)
