@@ -137,7 +137,7 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
             document = patient.send("POST", path, {**wanted, "dry_run": False}, repeatable=False)
             if document["generation"] is not None:
                 _wait_for_generation(patient, document["generation"])
-        lines = ["Recovered. The nodes register again and elect leaders: see kraft status."]
+        lines = ["Recovered. The nodes register again and elect leaders: see kraft status.", *_next_steps(document)]
     elif document["generation"] is not None:
         option = f" --lost {','.join(map(str, ids))}" if (ids := document["silent_node_ids"]) else ""
         lines.append(f"To recover: kraft quorum recover{option}")
@@ -153,6 +153,14 @@ def _wait_for_generation(client: HttpClient, generation: int) -> None:
                 client.request("GET", "/readyz", retry=False)
                 return
         time.sleep(POLL_S)
+
+
+def _next_steps(report: Mapping[str, Any]) -> Iterator[str]:
+    if report["generation"] is not None and (lost := report["silent_node_ids"]):
+        drain = f"kraft broker drain {' '.join(map(str, lost))} -r {len(report['node_ids'])}"
+        yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."
+        yield f"To write with fewer replicas until then: {drain}"
+        yield "Consumer groups need that step only if the cluster's metadata version is below 5."
 
 
 def _recovery_lines(plan: Mapping[str, Any]) -> Iterator[str]:

@@ -161,6 +161,12 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     From metadata version 5 on; `metadata/applying/cut_entries.py` says which events count (G4).
     """
 
+    usual_min_in_sync: bounds.ConfigValueField | UnsetType = UNSET
+    """Set while a recovery has lowered `min.insync.replicas`: the topic's own value before, or "" if it had none.
+
+    From metadata version 5 on. The cluster puts that value back when enough replicas are in sync again.
+    """
+
     def cuts_of(self, partition: int) -> tuple[int, ...]:
         """The partition's entry in `cut_epochs`; empty if its log was never cut."""
         return () if isinstance(self.cut_epochs, UnsetType) else self.cut_epochs.get(partition, ())

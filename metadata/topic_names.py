@@ -13,7 +13,8 @@ from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
 
 MAX_NAME_LENGTH: Final = 249
-INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
+OFFSETS_TOPIC: Final = "__consumer_offsets"
+INTERNAL_TOPICS: Final = frozenset({OFFSETS_TOPIC, "__transaction_state"})
 """Brokers write these topics; clients may read and configure them, not create, extend or delete them."""
 RESERVED_TOPICS: Final = frozenset({"__cluster_metadata"})
 SCHEMAS_TOPIC: Final = "__schemas"

@@ -17,7 +17,7 @@ from kraft.peers.origins import dated_origin
 from kraft.quorum import MetadataQuorum, QuorumStatus
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.broker_settings import CLUSTER_WIDE, WANTED_VOTERS
-from metadata.commands import AlterBrokerConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
+from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
 from metadata.deciding.controller import Controller
 from metadata.deciding.keeper import Keeper, QuorumView
 from metadata.deciding.voter_choice import VoterStep
@@ -150,6 +150,9 @@ class ClusterKeeping:
             case EndGrowth():
                 name = image.topics[command.topic_id].name
                 self._log.info("topic has grown", topic=name, min_in_sync_replicas=command.minimum)
+            case AlterTopicConfigs():
+                name, minimum = image.topics[command.topic_id].name, command.min_in_sync_replicas
+                self._log.info("minimum restored after a recovery", topic=name, min_in_sync_replicas=minimum)
             case MarkBroker():
                 self._log.info("new broker has its share of replicas", broker_id=command.broker_id)
 

@@ -20,6 +20,7 @@ from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.now_or_later import NowOrLater, then
 from broker.steps import keep
+from metadata import topic_names
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
 from wire.messages.join_group import JoinGroupResponse
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     from metadata.delta import Delta
     from metadata.image import Image
 
-OFFSETS_TOPIC: Final = "__consumer_offsets"
+OFFSETS_TOPIC: Final = topic_names.OFFSETS_TOPIC
 EXPIRING_AT_ONCE: Final = 20
 HEARTBEATS_AT_ONCE: Final = 20
 """Of those that may change a group of KIP-848. In a rebalance all members of a large group send one."""

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TypeVar
 from uuid import UUID
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from metadata.answers import Done, TopicCreated
 from metadata.applying.apply_result import ApplyResult
@@ -86,7 +86,9 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
     if command.min_in_sync_replicas is not None:
         partitions = tuple(_with_min_in_sync_replicas(p, command.min_in_sync_replicas) for p in partitions)
     changed = frozenset(i for i, (a, b) in enumerate(zip(topic.partitions, partitions, strict=True)) if a is not b)
-    if configs == topic.configs and not changed:
+    # Any statement of the minimum, by the cluster or by an operator, ends the exception that a recovery has made.
+    usual = UNSET if MIN_IN_SYNC in (*command.set_configs, *command.deleted_configs) else topic.usual_min_in_sync
+    if configs == topic.configs and not changed and usual == topic.usual_min_in_sync:
         return ApplyResult(image, NOTHING, Done(index=index))
     remote = after_new_configs(image.remote, topic, configs)
     delta = Delta(
@@ -94,7 +96,7 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
         changed_configs=frozenset((topic.topic_id,)) if configs != topic.configs else frozenset(),
         changed_partitions={topic.topic_id: changed} if changed else {},
     )
-    after = _with_topic(image, structs.replace(topic, configs=configs, partitions=partitions))
+    after = _with_topic(image, structs.replace(topic, configs=configs, partitions=partitions, usual_min_in_sync=usual))
     return ApplyResult(structs.replace(after, remote=remote), delta, Done(index=index))
 
 

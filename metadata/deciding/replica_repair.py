@@ -14,19 +14,19 @@ from itertools import islice
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from msgspec import structs
+from msgspec import UnsetType, structs
 
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.broker_settings import DISK_PERCENT_MAX
-from metadata.commands import ChangePartitions, Command, EndGrowth, MarkBroker
+from metadata.commands import AlterTopicConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.image import MoveCause, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.reassignment_plan import least_loaded, spreads_less
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
-from metadata.topic_configs import MIN_IN_SYNC
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_configs import MIN_IN_SYNC, min_in_sync_replicas
+from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC
 
 COPIES_MAX: Final = 4
 CONSIDERED_MAX: Final = 200
@@ -73,10 +73,29 @@ def plan_replicas(
     """
     image = context.image
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
+    minimum = _plan_usual_minimum(context)
     may_grow = context.growing_factor > 1
     if not (lost or has_new or any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())):
+        return minimum
+    moves = _Planner(context, mode, lost, crowded, misfits).plan()
+    return ReplicaPlan([*minimum.commands, *moves.commands], [*moves.notes, *minimum.notes])
+
+
+def _plan_usual_minimum(context: DecisionContext) -> ReplicaPlan:
+    """Give the offsets topic its `min.insync.replicas` back after a recovery, once that stops no group."""
+    topic = context.image.topic(OFFSETS_TOPIC)
+    if topic is None or isinstance(usual := topic.usual_min_in_sync, UnsetType):
         return ReplicaPlan([], [])
-    return _Planner(context, mode, lost, crowded, misfits).plan()
+    configs = {MIN_IN_SYNC: usual} if usual else {}
+    minimum = min_in_sync_replicas(configs, context.topic_defaults)
+    if any(len(state.in_sync_replicas) < min(minimum, state.assigned_count) for state in topic.partitions):
+        note = f"since the recovery, groups commit with one replica; {OFFSETS_TOPIC} gets {MIN_IN_SYNC}={minimum} back"
+        return ReplicaPlan([], [f"{note} when that many are in sync"])
+    deleted = () if usual else (MIN_IN_SYNC,)
+    command = AlterTopicConfigs(
+        topic_id=topic.topic_id, set_configs=configs, deleted_configs=deleted, min_in_sync_replicas=minimum
+    )
+    return ReplicaPlan([command], [])
 
 
 @dataclass(slots=True)

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from broker.disks.log_directories import LogDirectories
+from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.node import Node
+from broker.now_or_later import result_of
 from kraft.errors import OtherHistoryError
 from kraft.formation import set_journal_aside
 from metadata.requests import CreateTopicRequest
@@ -63,3 +65,35 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         assert [b"on all", b"after"] == await values(await three.leading(pay))
         kept = set(set_aside(three.cluster.directories[2] / "data"))
         assert has_bug != (kept == {b"without the first", b"late"})
+
+
+@pytest.mark.long
+async def test_groups_commit_right_after_a_recovery_and_get_their_minimum_back(tmp_path: Path) -> None:
+    settings = ("min.insync.replicas=2", "offsets.topic.replication.factor=3", "offsets.topic.num.partitions=1")
+    t0 = TopicPartition("t", 0)
+
+    async def commit(offset: int) -> None:
+        await until(lambda: any(node.groups.loaded_shards() for node in three.nodes.values()))
+        groups = next(node.groups for node in three.nodes.values() if node.groups.loaded_shards())
+        asked = OffsetsToCommit("g", "", None, -1, {t0: CommittedOffset(offset)})
+        assert not first_error(await result_of(groups.commit(asked)))
+
+    async with three_nodes(tmp_path, *settings) as three:
+        await three.send(await create(three.nodes[1], "t", 1, 2, 3), b"on all")
+        await three.nodes[1].groups.make_topic()
+        await commit(60)
+        await three.close()
+        survivor = (await three.cluster.start_node(1)).node
+        await survivor.recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)
+        await start_again(three, 1)
+        groups = three.nodes[1].groups
+        await until(lambda: groups.loaded_shards() and groups.stable_offsets("g", [t0]))
+        assert 1 == groups.stable_offsets("g", [t0])[t0].offset, "G4"
+        await commit(0)
+        await until(lambda: any("commit with one replica" in note for note in three.nodes[1].health().keeping))
+
+        await three.cluster.start_node(2)
+        await start_again(three, 2)
+        await until(lambda: "min.insync.replicas" not in three.nodes[1].image.topic("__consumer_offsets").configs)
+        await until(lambda: not any("commit with one replica" in note for note in three.nodes[1].health().keeping))
+        await commit(1)
