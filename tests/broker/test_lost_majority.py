@@ -41,6 +41,8 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         await three.send(pay, b"on all")
         with pytest.raises(RefusedError, match="nothing to recover"):
             await three.nodes[1].recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)
+        await until(lambda: three.nodes[1].quorum.status().origin)
+        origin = three.nodes[1].quorum.status().origin
         await three.stop(1)
         await three.send(pay, b"without the first")
         await three.send(await create(three.nodes[2], "late", 2), b"late")
@@ -53,6 +55,7 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         assert 1 == (await survivor.recovery.recover(lost=[3, 2], dry_run=False, timeout_s=30)).generation
         await start_again(three, 1)
         assert (await three.nodes[1].recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)).was_done
+        assert origin == three.nodes[1].quorum.status().origin, "V14: a recovery keeps the origin"
         await three.send(pay, b"after")
 
         for node_id in (2, 3):

@@ -8,6 +8,7 @@ import struct
 import subprocess
 import sys
 import textwrap
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,7 +20,9 @@ from kraft.errors import OutcomeUnknown, PeerUnavailable
 from kraft.peers import connection as peer_connection
 from kraft.peers import transport as peer_transport
 from kraft.peers.frames import Channel, FrameKind, Hello, Outcome, encode_frame
+from kraft.peers.origins import dated_origin
 from kraft.peers.transport import PeerTransport
+from kraft.voter_set import Lineage, VoterSet
 from kraft.voters import Voter
 from tests.kraft.quorum_harness import CLUSTER_ID, directory_id, quorum_configs
 from tests.waiting import until
@@ -468,3 +471,36 @@ def test_running_out_of_descriptors_costs_a_delay_and_never_the_listener(tmp_pat
         [sys.executable, "-c", script, str(tmp_path)], capture_output=True, text=True, timeout=60, check=False
     )
     assert "survived" in done.stdout, done.stderr
+
+
+def join_quorum(peer: Peer, config, lineage: Lineage) -> None:
+    voters = VoterSet(VoterSet.configured(config.voters, {}).members, lineage, index=5)
+    peer.transport.set_quorum(lineage, latest=voters, applied=voters, has_leader=True)
+
+
+@pytest.mark.parametrize("is_drill", [False, True])
+async def test_v14_a_node_of_another_quorum_claims_the_member_that_it_dials_unless_it_is_a_drill(
+    start, tmp_path, is_drill
+):
+    configs, origin = quorum_configs(tmp_path, voters=3), uuid.uuid4().bytes
+    alone = dataclasses.replace(configs[1], voters={1: configs[1].voters[1]}, initial_directories=None)
+    first = await start(alone)
+    join_quorum(first, alone, Lineage(0, uuid.uuid4().bytes))
+    dialer = await start(dataclasses.replace(configs[2], claims_members=not is_drill))
+    join_quorum(dialer, configs[2], Lineage(0, origin))
+    await until(first.transport.conflicts)
+    claims = [(claim.node_id, claim.origin) for claim in first.transport.member_claims()]
+    assert ([] if is_drill else [(2, origin)]) == claims
+
+
+@pytest.mark.parametrize("has_same_origin", [True, False])
+async def test_v14_a_node_yields_only_to_a_later_generation_of_its_own_quorum(start, tmp_path, has_same_origin):
+    configs, yields = quorum_configs(tmp_path, voters=3), []
+    own, other = (dated_origin(uuid.uuid4(), now_ms).bytes for now_ms in (1000, 2000))
+    alone = dataclasses.replace(configs[1], voters={1: configs[1].voters[1]}, initial_directories=None)
+    join_quorum(await start(alone), alone, Lineage(1, (own if has_same_origin else other) + bytes(16)))
+    dialer = await start(configs[2])
+    dialer.transport.on_later_generation = lambda node_id, _generation: yields.append(node_id)
+    join_quorum(dialer, configs[2], Lineage(0, own))
+    await until(dialer.transport.conflicts)
+    assert has_same_origin == bool(yields)
