@@ -116,7 +116,7 @@ async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(
 
 
 @pytest.mark.parametrize("has_intact_earlier_copy", [True, pytest.param(False, marks=pytest.mark.long)])
-async def test_a_damaged_topic_does_not_block_the_others(tmp_path, folder, kraft, has_intact_earlier_copy):
+async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, folder, kraft, has_intact_earlier_copy):
     async with stored_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
         await lost.commit("g", 3, "table")
