@@ -17,7 +17,7 @@ from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, StoredAccess
 from metadata.answers import AdminAnswer, AnswerWindow
 from metadata.commands import Proposal
-from metadata.image import LATEST_METADATA_VERSION, Broker, Configs, Image, Timelines, Topic
+from metadata.image import LATEST_METADATA_VERSION, Broker, Configs, Image, Loss, Timelines, Topic
 from metadata.remote.remote_state import NO_REMOTE_STATE, RemoteState
 from metadata.requests import Envelope
 from wire.errors import ErrorCode, RefusedError
@@ -68,6 +68,7 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     remote: RemoteState | UnsetType = UNSET
     first_voters_count: bounds.CountField | UnsetType = UNSET
     """These are left out before metadata version 4."""
+    losses: tuple[Loss, ...] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -154,6 +155,7 @@ def encode_snapshot(image: Image) -> bytes:
             quorum_id=image.quorum_id or UNSET,
             remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
             first_voters_count=image.first_voters_count or UNSET,
+            losses=image.losses or UNSET,
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -190,6 +192,7 @@ def decode_snapshot(data: bytes) -> Image:
         quorum_id=None if parts.quorum_id is UNSET else parts.quorum_id,
         remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
         first_voters_count=parts.first_voters_count or 0,
+        losses=parts.losses or (),
     )
 
 

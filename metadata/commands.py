@@ -22,6 +22,7 @@ from metadata.image import (
     ACCESS_METADATA_VERSION,
     FIRST_METADATA_VERSION,
     OPERATIONS_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
     TRANSACTIONS_METADATA_VERSION,
     BrokerIds,
     BrokerMark,
@@ -218,6 +219,13 @@ class EndGrowth(_Command, frozen=True, kw_only=True):
     minimum: Annotated[int, Meta(ge=1, le=MAX_INT32)] | None
 
 
+class ForgetLosses(_Command, frozen=True, kw_only=True):
+    """End the notices of the losses up to this entry of the log. A later loss of the same cause keeps its notice."""
+
+    METADATA_VERSION: ClassVar[int] = SAFEGUARDS_METADATA_VERSION
+    last_index: bounds.LogIndexField
+
+
 class AllocateProducerIds(_Command, frozen=True, kw_only=True):
     """Give a broker the next block of producer ids (KIP-730). Precondition: it has this epoch."""
 
@@ -376,6 +384,7 @@ Command: TypeAlias = (
     | BeginTimeline
     | MarkBroker
     | EndGrowth
+    | ForgetLosses
     | Recover
 )
 

@@ -197,6 +197,20 @@ class Timeline(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknow
 Timelines = Annotated[tuple[Timeline, ...], Meta(max_length=TIMELINES_MAX)]
 
 
+LossCause = Literal["recovery", "unclean election", "shorter log", "take-over"]
+
+
+class Loss(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Recent events of one kind that may have given up acknowledged records. Health shows a notice for them (H1)."""
+
+    cause: LossCause
+    index: bounds.LogIndexField
+    """The entry of the quorum's log with the last of these events."""
+    partitions_count: bounds.CountField
+    example: bounds.RequestedNameField
+    """The name of one of the partitions; empty if their topics did not exist yet."""
+
+
 class Image(Struct, frozen=True, kw_only=True):
     """The cluster after the log entry `applied_index`."""
 
@@ -233,6 +247,8 @@ class Image(Struct, frozen=True, kw_only=True):
     """What the cluster's store has."""
     first_voters_count: int = 0
     """How many voters a cluster began with; 0 if it began with an older release (`keeping.py`)."""
+    losses: tuple[Loss, ...] = ()
+    """At most one for each cause, from metadata version 5 on. The controller removes each after a day."""
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -259,6 +275,7 @@ class Image(Struct, frozen=True, kw_only=True):
         quorum_id: UUID | None = None,
         remote: RemoteState = NO_REMOTE_STATE,
         first_voters_count: int = 0,
+        losses: tuple[Loss, ...] = (),
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -281,6 +298,7 @@ class Image(Struct, frozen=True, kw_only=True):
             quorum_id=quorum_id,
             remote=remote,
             first_voters_count=first_voters_count,
+            losses=losses,
         )
 
     @property

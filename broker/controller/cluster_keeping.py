@@ -112,7 +112,7 @@ class ClusterKeeping:
             step = keeping.voter_step
             refusal = self._refusal[1] if self._refusal is not None and self._refusal[0] == step else None
             self.notes = (*filter(None, [refusal]), *keeping.notes)
-            for command in keeping.commands:
+            for command in (*keeping.commands, *keeper.end_old_notices(image, now_ms=int(began_ms))):
                 if not isinstance(await self._propose(command), Refused):
                     self._log_command(command, image)
             if step is not None and may_change_voters and status.are_voters_logged:

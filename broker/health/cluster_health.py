@@ -15,6 +15,7 @@ from broker.health.trouble_reasons import (
     full_disk_reasons,
     known_full_disks,
     known_store_reports,
+    loss_notices,
     moved_group_notices,
     quorum_reasons,
     refused_link_notices,
@@ -108,6 +109,7 @@ def health_of(
         found.offline_replicas,
         found.on_one_machine,
         [
+            *loss_notices(image.losses),
             *set_aside_notices(troubles, view),
             *refused_link_notices(view),
             *expiry_notices(troubles),

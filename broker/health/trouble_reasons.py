@@ -18,8 +18,15 @@ from metadata.broker_reports import (
     Unserved,
     full_disks_of,
 )
+from metadata.image import Loss, LossCause
 
 RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be saved"
+_LOSS_TEXTS: Final[dict[LossCause, str]] = {
+    "recovery": "a recovery has gone on with what its nodes had",
+    "unclean election": "an unclean election has chosen a replica that was not in sync",
+    "shorter log": "a leader's log was shorter at its start than it had been before",
+    "take-over": "a take-over has gone on from the store's checkpoint, without what was written after it",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +112,16 @@ def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
         "them; delete that folder when you no longer need them"
         for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
     ]
+
+
+def loss_notices(losses: Iterable[Loss]) -> Iterator[str]:
+    """One notice for each kind of event that may have given up acknowledged records within the last day (H1)."""
+    for loss in losses:
+        count = loss.partitions_count
+        named = f"{count:,} {'partition' if count == 1 else 'partitions'}"
+        if loss.example:
+            named = loss.example if count == 1 else f"{named}, such as {loss.example},"
+        yield f"acknowledged records of {named} may be lost: {_LOSS_TEXTS[loss.cause]}. This notice ends after a day"
 
 
 def refused_link_notices(view: NodeView) -> list[str]:

@@ -19,6 +19,7 @@ from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
 from metadata.applying import (
     access_entries,
     broker_entries,
+    cut_entries,
     group_entries,
     history_entries,
     keeping_entries,
@@ -45,6 +46,7 @@ from metadata.commands import (
     DeleteTopic,
     EndGrowth,
     FenceBroker,
+    ForgetLosses,
     MarkBroker,
     Proposal,
     Recover,
@@ -191,5 +193,6 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     BeginTimeline: history_entries.begin_timeline,
     MarkBroker: keeping_entries.mark_broker,
     EndGrowth: keeping_entries.end_growth,
+    ForgetLosses: cut_entries.forget_losses,
     Recover: history_entries.recover,
 }

@@ -3,14 +3,22 @@
 A cut is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
 shorter. It is named by the first leader epoch after it. The metadata does not know at which offset the log was cut:
 that is where this epoch begins in the leader's log. The coordinators of groups ask for it (`broker/groups/cuts.py`).
+
+Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final
+from uuid import UUID
 
 from msgspec import structs
 
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Topic
+from metadata.answers import Done
+from metadata.applying.apply_result import ApplyResult
+from metadata.commands import ForgetLosses
+from metadata.delta import NOTHING
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Loss, LossCause, Topic
+from metadata.integers import MAX_INT32
 
 CUTS_KEPT: Final = 8
 """For each partition. A coordinator deals with a cut within seconds, so earlier ones matter only if it was away."""
@@ -25,3 +33,26 @@ def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
         return topic
     added = {index: (*topic.cuts_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions}
     return structs.replace(topic, cut_epochs={**(topic.cut_epochs or {}), **added})
+
+
+def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UUID, Collection[int]]) -> Image:
+    """Return the image with a note that the entry at `index` may have given up records of these partitions (H1)."""
+    count = sum(map(len, partitions.values()))
+    if not count or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        return image
+    names = [
+        f"{image.topics[topic_id].name}-{min(indexes)}"
+        for topic_id, indexes in partitions.items()
+        if indexes and topic_id in image.topics
+    ]
+    for earlier in image.losses:
+        if earlier.cause == cause:
+            count = min(count + earlier.partitions_count, MAX_INT32)
+    example = min(names, key=lambda name: (name.startswith("__"), name), default="")  # an internal topic comes last
+    loss = Loss(cause=cause, index=index, partitions_count=count, example=example)
+    return structs.replace(image, losses=(*(other for other in image.losses if other.cause != cause), loss))
+
+
+def forget_losses(image: Image, index: int, command: ForgetLosses) -> ApplyResult:
+    kept = tuple(loss for loss in image.losses if loss.index > command.last_index)
+    return ApplyResult(structs.replace(image, losses=kept), NOTHING, Done(index=index))

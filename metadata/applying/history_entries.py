@@ -11,7 +11,7 @@ from msgspec import UNSET, structs
 
 from metadata.answers import AnswerWindow, Done
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts
+from metadata.applying.cut_entries import with_cuts, with_loss
 from metadata.bounds import PRODUCER_IDS_A_BLOCK
 from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
 from metadata.delta import NOTHING, Delta
@@ -60,6 +60,8 @@ def recover(image: Image, index: int, command: Recover) -> ApplyResult:
         next_producer_id=max(image.next_producer_id, command.next_producer_id),
         quorum_id=_new_quorum_id(image, index) if image.timelines else None,
     )
+    recovered = {topic_id: range(len(topic.partitions)) for topic_id, topic in topics.items()}
+    after = with_loss(after, index, "recovery", recovered)
     return ApplyResult(after, Delta.between(image, after), Done(index=index))
 
 

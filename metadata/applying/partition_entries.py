@@ -15,7 +15,7 @@ from msgspec import structs
 from metadata import bounds
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts
+from metadata.applying.cut_entries import with_cuts, with_loss
 from metadata.applying.keeping_entries import with_moves
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
@@ -59,6 +59,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     topics |= {topic_id: _with_unclean_epochs(topics[topic_id], epochs) for topic_id, epochs in unclean_epochs.items()}
     topics |= {topic_id: with_cuts(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
+    after = with_loss(after, index, "shorter log" if command.is_cut else "unclean election", cuts)
     if moves:
         after = with_moves(image, after, command, moves)
     return ApplyResult(

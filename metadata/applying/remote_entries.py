@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts
+from metadata.applying.cut_entries import with_cuts, with_loss
 from metadata.commands import ChangeRemote
 from metadata.delta import NOTHING, Delta
 from metadata.image import Image, Topic
@@ -140,6 +140,7 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
         remote=_with_crcs(remote, {change.topic_id: crcs}),
         next_producer_id=max(image.next_producer_id, change.next_producer_id),
     )
+    after = with_loss(after, index, "take-over", {change.topic_id: newer})
     topic = image.topics.get(change.topic_id)
     if topic is None:
         return ApplyResult(after, Delta(remote_changed=True), Done(index=index))

@@ -7,7 +7,7 @@ again: a node never counts as lost too early.
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from metadata.commands import Command
+from metadata.commands import Command, ForgetLosses
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.replica_repair import Copy, ReplicaPlan, plan_replicas
 from metadata.deciding.voter_choice import Candidate, Fitness, VoterStep, choose_voters, next_voter_step
@@ -15,6 +15,7 @@ from metadata.image import Image
 from metadata.keeping import KeepingSettings
 from metadata.locations import Location
 
+LOSS_NOTICE_MS: Final = 24 * 3_600_000
 SETTLED_MS: Final = 10_000
 """A node takes the place of a working voter only after this long in service."""
 UNKNOWN_LOCATION: Final = Location(None, "")
@@ -48,6 +49,8 @@ class Keeper:
         """For each node: whether it is down, and since when it is so."""
         self._planned_for: tuple[object, ...] = ()
         self._plan = ReplicaPlan([], [])
+        self._losses_since_ms: dict[int, int] = {}
+        """When this controller has first seen each loss, by its index."""
 
     def decide(
         self,
@@ -75,6 +78,15 @@ class Keeper:
         chosen = choose_voters(nodes, settings.wanted_voters, leader_id=quorum.leader_id)
         step = next_voter_step(nodes, chosen, leader_id=quorum.leader_id)
         return Keeping(step, plan.commands, [*_voter_notes(nodes, chosen, settings.wanted_voters, quorum), *notes])
+
+    def end_old_notices(self, image: Image, *, now_ms: int) -> list[ForgetLosses]:
+        """Return the command that removes the losses which have had their notice for a day, if there are any (H1).
+
+        A new controller begins that day again, so that no wall clock is needed and no notice is too short.
+        """
+        self._losses_since_ms = {loss.index: self._losses_since_ms.get(loss.index, now_ms) for loss in image.losses}
+        old = [index for index, since_ms in self._losses_since_ms.items() if now_ms - since_ms >= LOSS_NOTICE_MS]
+        return [ForgetLosses(last_index=max(old))] if old else []
 
     def _note_states(self, image: Image, voters: Collection[int], now_ms: int) -> None:
         before, self._since_ms = self._since_ms, {}

@@ -2,8 +2,11 @@
 
 import pytest
 
+from broker.health.cluster_health import health_of
+from broker.health.trouble_reasons import NodeView
 from metadata.codec import encode_snapshot
-from metadata.commands import Recover, RecoveredTopic, SetMetadataVersion
+from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
+from metadata.deciding.keeper import LOSS_NOTICE_MS, Keeper
 from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import StoredPartition
@@ -61,6 +64,36 @@ def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(
     older = world_at(OPERATIONS_METADATA_VERSION)
     event(older)
     assert b"cut_epochs" not in encode_snapshot(older.image)
+    assert b"losses" not in encode_snapshot(older.image)
+
+
+@pytest.mark.parametrize(
+    ("event", "words"),
+    [
+        (elect_uncleanly, "of pay-0 may be lost: an unclean election"),
+        (recover, "of 2 partitions, such as pay-0, may be lost: a recovery"),
+        (take_over, "of pay-0 may be lost: a take-over"),
+        (restore_a_folder, "of pay-0 may be lost: a leader's log was shorter"),
+    ],
+)
+def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
+    world, keeper = world_at(SAFEGUARDS_METADATA_VERSION), Keeper()
+
+    def notices() -> list[str]:
+        return health_of(world.image, leader_id=1, disk_reasons=[], view=NodeView(node_id=1, voters=[1])).notices
+
+    assert [] == notices()
+    event(world)
+    world.restore()
+    assert [] == keeper.end_old_notices(world.image, now_ms=5)
+    assert [] == keeper.end_old_notices(world.image, now_ms=LOSS_NOTICE_MS + 4)
+    (notice,) = notices()
+    assert words in notice
+    (command,) = keeper.end_old_notices(world.image, now_ms=LOSS_NOTICE_MS + 5)
+    world.propose(ForgetLosses(last_index=command.last_index - 1))
+    assert [notice] == notices(), "a command that was decided before the loss does not end its notice"
+    world.propose(command)
+    assert [] == notices()
 
 
 def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
