@@ -203,7 +203,7 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
     unreached = sorted(set(view.voters) & set(view.unreached))
     has_lost_leader = leader_id in view.unreached and not view.has_controller_session
     if (leader_id is None or has_lost_leader) and 2 * len(unreached) >= len(view.voters):
-        # This node can't tell voters that are lost from voters behind a cut link, which may be running the cluster.
+        # To this node, lost voters look like voters behind a cut link, which may be running the cluster.
         yield "the metadata quorum has no leader: start the other voters" + (
             f", or mend the network; node {view.node_id} does not reach {unreached}" if unreached else ""
         )
