@@ -26,6 +26,7 @@ TOP_LEVEL = PACKAGES | {
 MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
 FOLDER_FILES_MAX = 30
+FORWARDING_FILES_MAX = 20
 
 NAMES_OF_NOTHING = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 KAFKA_WORDS = {
@@ -392,6 +393,11 @@ def test_what_has_a_shebang_can_be_run():
                     yield f"{path}: what is run has a shebang and its executable bit (chmod +x), what is not has none"
 
     none_of(unrunnable())
+
+
+def test_no_further_route_answers_differently_when_a_node_asks():
+    files = [path for path in python_files(only="api") if "is_forwarded(" in text_of(path)]
+    assert len(files) <= FORWARDING_FILES_MAX, "ask another node with a BrokerCall: see CONTRIBUTING.md"
 
 
 def test_a_cited_invariant_is_defined():

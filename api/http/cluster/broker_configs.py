@@ -5,7 +5,7 @@ Only a broker itself knows its configuration file, so the node that is asked for
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -15,29 +15,24 @@ from api.http.cluster.brokers import find_broker
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
-    AlteredConfigs,
     ConfigData,
-    ConfigValue,
-    alteration_of,
-    alteration_to,
     synonyms_of,
 )
-from api.http.protocol.errors import NOT_FOUND, RETRIABLE, ApiError, StaleRouteError
-from api.http.protocol.query import SHOWN_MAX
-from api.http.protocol.replies import body_reply, json_reply, no_content
+from api.http.protocol.replies import body_reply, json_reply
+from api.http.routing.config_routes import ConfigRoutes
 from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
 from api.http.routing.forwarding import RelayedRequest
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.other_brokers import check_receiver
+from api.http.routing.paths import check_cluster
 from api.http.routing.resources import Links
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
 from broker.configuration.restart_settings import without_settled
+from broker.node import Node
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
 from metadata.image import Broker
-from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
+from metadata.requests import AlterBrokerConfigsRequest
 from metadata.topic_configs import ConfigSource, ConfigType
 
-C = TypeVar("C", bound=ConfigData)
 ASK_TIMEOUT_S: Final = 5.0
 """For another broker's settings, which it has in memory."""
 
@@ -69,13 +64,69 @@ class _OtherBroker(Struct):
 _decoder: Final = msgspec.json.Decoder(_OtherBroker)
 
 
-async def list_configs(request: web.Request) -> web.Response:
-    """Return all settings of one broker."""
+class ClusterConfigs(ConfigRoutes[int]):
+    """The dynamic settings that are set for all brokers."""
+
+    listing: type[Listing] = ClusterConfigDataList
+
+    async def owner(self, request: web.Request) -> int:
+        check_cluster(context_of(request), request)
+        return CLUSTER_WIDE
+
+    def path(self, _: int, /) -> str:
+        return "/broker-configs"
+
+    def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
+        links, entries = Links(request), describe_cluster_wide(context_of(request).node.image.broker_configs)
+        return [ClusterConfigData(**_fields(links, self.path(owner), entry)) for entry in entries]
+
+    def missing_text(self, _: int, /) -> str:
+        return "not set for all brokers:"
+
+    def admin_request(self, node: Node, /, owner: int, alteration: Alteration) -> AlterBrokerConfigsRequest:
+        changes, validate_only = alteration
+        wanted = AlterBrokerConfigsRequest(broker_id=owner, changes=changes, validate_only=validate_only)
+        return without_settled(wanted, node.config, node.image.broker_configs)
+
+
+class BrokerConfigs(ClusterConfigs):
+    """All settings of one broker. Any node changes them, but only that broker can list them."""
+
+    listing = BrokerConfigDataList
+
+    async def owner(self, request: web.Request) -> int:
+        return find_broker(request).broker_id
+
+    def path(self, owner: int, /) -> str:
+        return f"/brokers/{owner}/configs"
+
+    def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
+        links, node = Links(request), context_of(request).node
+        entries = describe_broker(node.config, node.image.broker_configs)
+        return [BrokerConfigData(broker_id=owner, **_fields(links, self.path(owner), entry)) for entry in entries]
+
+    def missing_text(self, owner: int, /) -> str:
+        return f"broker {owner} has no setting"
+
+    async def list_configs(self, request: web.Request) -> web.Response:
+        relayed = await _from_other_broker(request)
+        return await super().list_configs(request) if relayed is None else relayed
+
+    async def get_config(self, request: web.Request) -> web.Response:
+        relayed = await _from_other_broker(request)
+        return await super().get_config(request) if relayed is None else relayed
+
+
+of_cluster: Final = ClusterConfigs()
+of_broker: Final = BrokerConfigs()
+
+
+async def _from_other_broker(request: web.Request) -> web.Response | None:
+    """Return the answer of the broker in the path; None if that is this one."""
     broker = find_broker(request)
-    if broker.broker_id != context_of(request).node.broker_id:
-        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
-    links, path = Links(request), f"/brokers/{broker.broker_id}/configs"
-    return json_reply(links.list_of(BrokerConfigDataList, path, _own_settings(request)))
+    if broker.broker_id == context_of(request).node.broker_id:
+        return None
+    return body_reply(await _relay(request, broker, request.rel_url.raw_path))
 
 
 async def list_all_configs(request: web.Request) -> web.Response:
@@ -88,99 +139,21 @@ async def list_all_configs(request: web.Request) -> web.Response:
     return json_reply(Links(request).list_of(BrokerConfigDataList, "/brokers/-/configs", data))
 
 
-async def get_config(request: web.Request) -> web.Response:
-    broker = find_broker(request)
-    if broker.broker_id != context_of(request).node.broker_id:
-        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
-    name = request.match_info["config"]
-    return json_reply(_find(name, _own_settings(request), f"broker {broker.broker_id} has no setting"))
-
-
-async def list_cluster_configs(request: web.Request) -> web.Response:
-    """Return the dynamic settings that are set for all brokers."""
-    check_cluster(context_of(request), request)
-    return json_reply(Links(request).list_of(ClusterConfigDataList, "/broker-configs", _cluster_settings(request)))
-
-
-async def get_cluster_config(request: web.Request) -> web.Response:
-    check_cluster(context_of(request), request)
-    return json_reply(_find(request.match_info["config"], _cluster_settings(request), "not set for all brokers:"))
-
-
-async def put_config(request: web.Request) -> web.Response:
-    """Set one setting: of the broker in the path, or of all brokers."""
-    broker_id = _broker_id(request)
-    wanted = await json_body_of(request, ConfigValue)
-    return await _alter(request, broker_id, alteration_to(request.match_info["config"], wanted))
-
-
-async def delete_config(request: web.Request) -> web.Response:
-    broker_id = _broker_id(request)
-    change = ConfigChange(name=request.match_info["config"], operation="DELETE")
-    return await _alter(request, broker_id, Alteration((change,)))
-
-
-async def alter_configs(request: web.Request) -> web.Response:
-    broker_id = _broker_id(request)
-    return await _alter(request, broker_id, alteration_of(await json_body_of(request, AlteredConfigs)))
-
-
-def _broker_id(request: web.Request) -> int:
-    if "broker_id" in request.match_info:
-        return find_broker(request).broker_id
-    check_cluster(context_of(request), request)
-    return CLUSTER_WIDE
-
-
-async def _alter(request: web.Request, broker_id: int, alteration: Alteration) -> web.Response:
-    changes, validate_only = alteration
-    context = context_of(request)
-    wanted = AlterBrokerConfigsRequest(broker_id=broker_id, changes=changes, validate_only=validate_only)
-    await context.admin(without_settled(wanted, context.node.config, context.node.image.broker_configs))
-    return no_content()
-
-
-def _find(name: str, settings: Sequence[C], refusal: str) -> C:
-    for setting in settings:
-        if setting.name == name:
-            return setting
-    raise ApiError(404, NOT_FOUND, f"{refusal} {name[:SHOWN_MAX]!r}")
-
-
-async def _settings_of(request: web.Request, broker: Broker) -> Sequence[BrokerConfigData | msgspec.Raw]:
+async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigData | msgspec.Raw]:
     """Return the settings of a broker, from it. Raises 503 if it does not answer."""
     node = context_of(request).node
     if broker.broker_id == node.broker_id:
-        return _own_settings(request)
+        return of_broker.settings(request, broker.broker_id)
     path = f"/v3/clusters/{node.cluster_id}/brokers/{broker.broker_id}/configs"
     return _decoder.decode(await _relay(request, broker, path)).data
 
 
 async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
     """Return a broker's own answer. Raises 503 if it does not answer, or if this node is not that broker either."""
-    context = context_of(request)
-    if is_forwarded(request):
-        raise StaleRouteError(503, RETRIABLE, f"this is broker {context.node.broker_id}, not {broker.broker_id}")
+    check_receiver(request, broker)
     headers = {"Host": request.host}  # links must begin as in the client's request
     relayed = RelayedRequest("GET", path, headers, b"", ASK_TIMEOUT_S, is_repeatable=True)
-    return (await context.forwarder.relay(broker, relayed)).body
-
-
-def _own_settings(request: web.Request) -> list[BrokerConfigData]:
-    links, node = Links(request), context_of(request).node
-    path = f"/brokers/{node.broker_id}/configs"
-    return [
-        BrokerConfigData(broker_id=node.broker_id, **_fields(links, path, entry))
-        for entry in describe_broker(node.config, node.image.broker_configs)
-    ]
-
-
-def _cluster_settings(request: web.Request) -> list[ClusterConfigData]:
-    links = Links(request)
-    return [
-        ClusterConfigData(**_fields(links, "/broker-configs", entry))
-        for entry in describe_cluster_wide(context_of(request).node.image.broker_configs)
-    ]
+    return (await context_of(request).forwarder.relay(broker, relayed)).body
 
 
 def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]:

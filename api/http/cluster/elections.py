@@ -10,14 +10,11 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.cluster.partition_outcomes import (
-    AT_ONCE,
     PARTITIONS_MAX,
-    Key,
     NamedPartition,
     PartitionFailure,
     check_no_duplicates,
     failures_of,
-    refusals_by_partition,
 )
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
@@ -26,8 +23,8 @@ from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import check_cluster
-from metadata.answers import PartitionRefusal, PartitionsChanged
-from metadata.deciding.leader_choices import partitions_with_new_leader
+from broker.controller.partition_admin import change_partitions, elect_all
+from metadata.answers import AdminAnswer
 from metadata.integers import MAX_INT32
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode
@@ -66,13 +63,12 @@ async def post_elect_leaders(request: web.Request) -> web.Response:
         return await _elect_all_preferred(context)
     keys = [(one.topic_name, one.partition_id) for one in wanted.partitions]
     check_no_duplicates(keys)
-    refusals: dict[Key, PartitionRefusal] = {}
-    names = [PartitionName(name=topic, partition=partition) for topic, partition in keys]
-    for start in range(0, len(names), AT_ONCE):
-        some = ElectLeadersRequest(
-            partitions=tuple(names[start : start + AT_ONCE]), election=wanted.election, leader=wanted.leader_id
-        )
-        refusals |= refusals_by_partition(await context.admin(some))
+
+    async def elect(partitions: tuple[PartitionName, ...]) -> AdminAnswer:
+        election = ElectLeadersRequest(partitions=partitions, election=wanted.election, leader=wanted.leader_id)
+        return await context.admin(election)
+
+    refusals = await change_partitions([PartitionName(name=name, partition=index) for name, index in keys], elect)
     not_needed = {key: r.message for key, r in refusals.items() if r.code is ErrorCode.ELECTION_NOT_NEEDED}
     failed = {key: refusal for key, refusal in refusals.items() if key not in not_needed}
     successes = [_result(context, *key, not_needed.get(key)) for key in keys if key not in failed]
@@ -99,16 +95,9 @@ def _check(wanted: Election) -> None:
 
 async def _elect_all_preferred(context: Context) -> web.Response:
     """Elect the first replica wherever it is in sync and does not lead; return only the partitions that changed."""
-    image = context.node.image
-    while True:
-        answer = await context.admin(ElectLeadersRequest(election="PREFERRED"))
-        assert isinstance(answer, PartitionsChanged), answer
-        if answer.changed < AT_ONCE:
-            break
-    now = context.node.image
     successes = [
         _result(context, topic.name, index, None)
-        for topic, index in partitions_with_new_leader(image, now)
+        for topic, index in await elect_all(context.node, context.admin, "PREFERRED")
         if topic.partitions[index].leader == topic.partitions[index].replicas[0]
     ]
     return json_reply(ElectionOutcomes(successes=successes, failures=[]), status=207)

@@ -1,7 +1,6 @@
 """The outcome of a request for many partitions: each has its own, as in `records:batch` (207).
 
-Defines `{"topic_name","partition_id"}` in requests and `{"successes","failures"}` in answers, and how many partitions
-go into one command of the metadata log.
+Defines `{"topic_name","partition_id"}` in requests and `{"successes","failures"}` in answers.
 """
 
 from typing import Annotated, Final
@@ -10,15 +9,14 @@ from msgspec import Meta, Struct
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request, from_refusal, partition_not_found, topic_not_found
-from metadata.answers import AdminAnswer, PartitionRefusal, PartitionsChanged
-from metadata.bounds import MAX_CHANGES_PER_COMMAND
+from broker.controller.partition_admin import Refusals
+from metadata.answers import PartitionRefusal
 from metadata.image import Image
 from metadata.integers import MAX_INT32
 from metadata.topic_names import MAX_NAME_LENGTH
 from wire.errors import ErrorCode, RefusedError
 
 PARTITIONS_MAX: Final = 10_000
-AT_ONCE: Final = MAX_CHANGES_PER_COMMAND
 
 TopicNameField = Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
 PartitionIdField = Annotated[int, Meta(ge=0, le=MAX_INT32)]
@@ -45,12 +43,6 @@ def check_no_duplicates(keys: list[Key]) -> None:
         seen.add((topic, partition))
 
 
-def refusals_by_partition(answer: AdminAnswer) -> dict[Key, PartitionRefusal]:
-    """Return the refusals by topic name, as in the request, and partition."""
-    assert isinstance(answer, PartitionsChanged), answer
-    return {(refusal.name or "", refusal.partition): refusal for refusal in answer.refusals}
-
-
 def refusal_error(image: Image, refusal: PartitionRefusal) -> ApiError:
     name = refusal.name or ""
     if refusal.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID):
@@ -63,7 +55,7 @@ def refusal_error(image: Image, refusal: PartitionRefusal) -> ApiError:
     return from_refusal(RefusedError(refusal.code, refusal.message))
 
 
-def failures_of(image: Image, refusals: dict[Key, PartitionRefusal]) -> list[PartitionFailure]:
+def failures_of(image: Image, refusals: Refusals) -> list[PartitionFailure]:
     failures = []
     for (topic, partition), refusal in refusals.items():
         error = refusal_error(image, refusal)

@@ -3,21 +3,18 @@
 The leader knows the progress that `KafkaReassignment` shows. The controller checks the assignment.
 """
 
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.cluster.partition_outcomes import (
-    AT_ONCE,
     PARTITIONS_MAX,
-    Key,
     NamedPartition,
     PartitionFailure,
     check_no_duplicates,
     failures_of,
     refusal_error,
-    refusals_by_partition,
 )
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError
@@ -35,13 +32,12 @@ from api.http.topics.partition_states import (
     partition_states,
     states_reply,
 )
+from broker.controller.partition_admin import change_partitions
+from metadata.answers import AdminAnswer
 from metadata.bounds import MAX_REPLICAS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
-
-if TYPE_CHECKING:
-    from metadata.answers import PartitionRefusal
 
 ReplicasField = Annotated[list[Annotated[int, Meta(ge=0, le=MAX_INT32)]], Meta(min_length=1, max_length=MAX_REPLICAS)]
 ThrottleField = Annotated[int, Meta(ge=1, le=MAX_INT64)]
@@ -196,9 +192,12 @@ async def delete_reassignment(request: web.Request) -> web.Response:
 async def _reassign_one(
     context: Context, topic: Topic, index: int, replicas: tuple[int, ...] | None, throttle: int | None
 ) -> None:
-    one = PartitionReassignment(name=topic.name, topic_id=topic.topic_id, partition=index, replicas=replicas)
-    answer = await context.admin(ReassignPartitionsRequest(assignments=(one,), throttle_bytes_per_s=throttle))
-    for refusal in refusals_by_partition(answer).values():
+    change = PartitionReassignment(name=topic.name, topic_id=topic.topic_id, partition=index, replicas=replicas)
+
+    async def reassign(changes: tuple[PartitionReassignment, ...]) -> AdminAnswer:
+        return await context.admin(ReassignPartitionsRequest(assignments=changes, throttle_bytes_per_s=throttle))
+
+    for refusal in (await change_partitions([change], reassign)).values():
         raise refusal_error(context.node.image, refusal)
 
 
@@ -217,14 +216,14 @@ async def post_reassign(request: web.Request) -> web.Response:
         )
         for one in wanted.reassignments
     ]
-    refusals: dict[Key, PartitionRefusal] = {}
-    for start in range(0, len(assignments), AT_ONCE):
-        some = ReassignPartitionsRequest(
-            assignments=tuple(assignments[start : start + AT_ONCE]),
-            throttle_bytes_per_s=wanted.throttle_bytes_per_s,
-            validate_only=wanted.validate_only,
+
+    async def reassign(some: tuple[PartitionReassignment, ...]) -> AdminAnswer:
+        throttle, validate_only = wanted.throttle_bytes_per_s, wanted.validate_only
+        return await context.admin(
+            ReassignPartitionsRequest(assignments=some, throttle_bytes_per_s=throttle, validate_only=validate_only)
         )
-        refusals |= refusals_by_partition(await context.admin(some))
+
+    refusals = await change_partitions(assignments, reassign)
     successes = [NamedPartition(*key) for key in keys if key not in refusals]
     failures = failures_of(context.node.image, refusals)
     return json_reply(ReassignmentOutcomes(successes=successes, failures=failures), status=207)

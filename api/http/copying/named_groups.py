@@ -61,7 +61,7 @@ async def post_configs(request: web.Request) -> web.StreamResponse:
     check_cluster(context_of(request), request)
     wanted = await json_body_of(request, NamedConfigChanges)
     _check_group(wanted.group_id)
-    return await group_configs.alter(request, wanted.group_id, alteration_of(wanted))
+    return await group_configs.of_group.alter(request, wanted.group_id, alteration_of(wanted))
 
 
 def _received(request: web.Request, group_id: str, body: bytes) -> GroupRequest:

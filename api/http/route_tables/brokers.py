@@ -90,7 +90,7 @@ def _configs_of_one() -> list[Route]:
         Route(
             "GET",
             BROKER + "/configs",
-            broker_configs.list_configs,
+            broker_configs.of_broker.list_configs,
             needs=DESCRIBE_CONFIGS,
             name="listKafkaBrokerConfigs",
             summary="List the settings of a broker.",
@@ -99,7 +99,7 @@ def _configs_of_one() -> list[Route]:
         Route(
             "POST",
             BROKER + "/configs:alter",
-            broker_configs.alter_configs,
+            broker_configs.of_broker.alter_configs,
             needs=ALTER_CONFIGS,
             name="updateKafkaBrokerConfigs",
             summary="Change several settings of a broker while it runs, all or none.",
@@ -110,7 +110,7 @@ def _configs_of_one() -> list[Route]:
         Route(
             "GET",
             BROKER + "/configs/{config}",
-            broker_configs.get_config,
+            broker_configs.of_broker.get_config,
             needs=DESCRIBE_CONFIGS,
             name="getKafkaBrokerConfig",
             summary="Show a setting of a broker.",
@@ -120,7 +120,7 @@ def _configs_of_one() -> list[Route]:
         Route(
             "PUT",
             BROKER + "/configs/{config}",
-            broker_configs.put_config,
+            broker_configs.of_broker.put_config,
             needs=ALTER_CONFIGS,
             name="updateKafkaBrokerConfig",
             summary="Change a setting of a broker while it runs.",
@@ -132,7 +132,7 @@ def _configs_of_one() -> list[Route]:
         Route(
             "DELETE",
             BROKER + "/configs/{config}",
-            broker_configs.delete_config,
+            broker_configs.of_broker.delete_config,
             needs=ALTER_CONFIGS,
             name="deleteKafkaBrokerConfig",
             summary="Reset a setting of a broker to what holds for all brokers.",
@@ -147,7 +147,7 @@ def _configs_of_all() -> list[Route]:
         Route(
             "GET",
             FOR_ALL,
-            broker_configs.list_cluster_configs,
+            broker_configs.of_cluster.list_configs,
             needs=DESCRIBE_CONFIGS,
             name="listKafkaClusterConfigs",
             summary="List the settings that were set for all brokers at run time.",
@@ -156,7 +156,7 @@ def _configs_of_all() -> list[Route]:
         Route(
             "POST",
             FOR_ALL + ":alter",
-            broker_configs.alter_configs,
+            broker_configs.of_cluster.alter_configs,
             needs=ALTER_CONFIGS,
             name="updateKafkaClusterConfigs",
             summary="Change several settings of all brokers while they run, all or none.",
@@ -167,7 +167,7 @@ def _configs_of_all() -> list[Route]:
         Route(
             "GET",
             FOR_ALL + "/{config}",
-            broker_configs.get_cluster_config,
+            broker_configs.of_cluster.get_config,
             needs=DESCRIBE_CONFIGS,
             name="getKafkaClusterConfig",
             summary="Show a setting that was set for all brokers at run time.",
@@ -178,7 +178,7 @@ def _configs_of_all() -> list[Route]:
         Route(
             "PUT",
             FOR_ALL + "/{config}",
-            broker_configs.put_config,
+            broker_configs.of_cluster.put_config,
             needs=ALTER_CONFIGS,
             name="updateKafkaClusterConfig",
             summary="Change a setting of all brokers while they run.",
@@ -190,7 +190,7 @@ def _configs_of_all() -> list[Route]:
         Route(
             "DELETE",
             FOR_ALL + "/{config}",
-            broker_configs.delete_config,
+            broker_configs.of_cluster.delete_config,
             needs=ALTER_CONFIGS,
             name="deleteKafkaClusterConfig",
             summary="Reset a setting of all brokers to their configuration files.",

@@ -199,7 +199,7 @@ def _configs() -> list[Route]:
         Route(
             "GET",
             CONFIGS,
-            group_configs.list_configs,
+            group_configs.of_group.list_configs,
             needs=describe,
             name="listKafkaGroupConfigs",
             summary="List the settings of a group, which need not exist.",
@@ -208,7 +208,7 @@ def _configs() -> list[Route]:
         Route(
             "POST",
             CONFIGS + ":alter",
-            group_configs.alter_configs,
+            group_configs.of_group.alter_configs,
             needs=alter,
             name="updateKafkaGroupConfigBatch",
             summary="Change several settings of a group, all or none.",
@@ -219,7 +219,7 @@ def _configs() -> list[Route]:
         Route(
             "GET",
             CONFIGS + "/{config}",
-            group_configs.get_config,
+            group_configs.of_group.get_config,
             needs=describe,
             name="getKafkaGroupConfig",
             path_values=example,
@@ -229,7 +229,7 @@ def _configs() -> list[Route]:
         Route(
             "PUT",
             CONFIGS + "/{config}",
-            group_configs.put_config,
+            group_configs.of_group.put_config,
             needs=alter,
             name="updateKafkaGroupConfig",
             path_values=example,
@@ -241,7 +241,7 @@ def _configs() -> list[Route]:
         Route(
             "DELETE",
             CONFIGS + "/{config}",
-            group_configs.delete_config,
+            group_configs.of_group.delete_config,
             needs=alter,
             name="deleteKafkaGroupConfig",
             path_values=example,

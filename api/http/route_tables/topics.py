@@ -99,7 +99,7 @@ def _configs() -> list[Route]:
         Route(
             "GET",
             TOPIC + "/configs",
-            topic_configs.list_configs,
+            topic_configs.of_topic.list_configs,
             needs=DESCRIBE_TOPIC_CONFIGS,
             name="listKafkaTopicConfigs",
             summary="List the settings of a topic.",
@@ -108,7 +108,7 @@ def _configs() -> list[Route]:
         Route(
             "POST",
             TOPIC + "/configs:alter",
-            topic_configs.alter_configs,
+            topic_configs.of_topic.alter_configs,
             needs=ALTER_TOPIC_CONFIGS,
             name="updateKafkaTopicConfigBatch",
             summary="Change several settings of a topic, all or none.",
@@ -121,7 +121,7 @@ def _configs() -> list[Route]:
         Route(
             "GET",
             TOPIC + "/configs/{config}",
-            topic_configs.get_config,
+            topic_configs.of_topic.get_config,
             needs=DESCRIBE_TOPIC_CONFIGS,
             name="getKafkaTopicConfig",
             summary="Show a setting of a topic.",
@@ -130,7 +130,7 @@ def _configs() -> list[Route]:
         Route(
             "PUT",
             TOPIC + "/configs/{config}",
-            topic_configs.put_config,
+            topic_configs.of_topic.put_config,
             needs=ALTER_TOPIC_CONFIGS,
             name="updateKafkaTopicConfig",
             summary="Change a setting of a topic.",
@@ -141,7 +141,7 @@ def _configs() -> list[Route]:
         Route(
             "DELETE",
             TOPIC + "/configs/{config}",
-            topic_configs.delete_config,
+            topic_configs.of_topic.delete_config,
             needs=ALTER_TOPIC_CONFIGS,
             name="deleteKafkaTopicConfig",
             summary="Reset a setting of a topic to the brokers' default.",

@@ -10,13 +10,13 @@ from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.config_values import ConfigText, config_text
-from api.http.protocol.errors import bad_request
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster, find_topic
 from api.http.routing.resources import Links
+from broker.controller.partition_admin import ordered_assignments
 from broker.steps import keep
 from metadata.access.acls import ResourceType
 from metadata.answers import TopicCreated
@@ -178,10 +178,8 @@ def _assignments(
     """Return the assignments ordered by partition; refuses gaps and duplicates."""
     if wanted is None:
         return None
-    by_partition = wanted if isinstance(wanted, dict) else {item.partition_id: item.broker_ids for item in wanted}
-    if len(by_partition) != len(wanted) or sorted(by_partition) != list(range(len(wanted))):
-        raise bad_request("replicas_assignments must name every partition_id from 0 up once")
-    return tuple(tuple(by_partition[partition]) for partition in range(len(wanted)))
+    given = [*wanted.items()] if isinstance(wanted, dict) else [(item.partition_id, item.broker_ids) for item in wanted]
+    return ordered_assignments(given, field="replicas_assignments")
 
 
 async def grow_topic(request: web.Request) -> web.Response:

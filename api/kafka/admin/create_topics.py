@@ -11,6 +11,7 @@ from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
 from api.kafka.admin.configs.config_answers import source_number
 from api.kafka.context import Caller
 from api.kafka.flow.mutation_quota import MutationQuota
+from broker.controller.partition_admin import ordered_assignments
 from metadata.answers import TopicCreated
 from metadata.broker_settings import dynamic_topic_defaults
 from metadata.requests import ConfigChange, CreateTopicRequest
@@ -98,12 +99,8 @@ def _request(topic: CreatableTopic, *, validate_only: bool) -> CreateTopicReques
 def _assignments(topic: CreatableTopic) -> tuple[tuple[int, ...], ...] | None:
     if not topic.assignments:
         return None
-    given = {one.partition_index: tuple(one.broker_ids) for one in topic.assignments}
-    if len(given) != len(topic.assignments) or sorted(given) != list(range(len(given))):
-        raise RefusedError(
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT, "assignments must name every partition from 0 up, each once"
-        )
-    return tuple(given[index] for index in range(len(given)))
+    given = [(assignment.partition_index, assignment.broker_ids) for assignment in topic.assignments]
+    return ordered_assignments(given, field="assignments")
 
 
 def _result(call: AdminCall, topic_request: CreateTopicRequest, answer: TopicCreated) -> CreatableTopicResult:

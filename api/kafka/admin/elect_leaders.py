@@ -13,10 +13,8 @@ from typing import Final, Literal
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
+from broker.controller.partition_admin import elect_all
 from broker.now_or_later import NowOrLater
-from metadata.answers import PartitionsChanged
-from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.deciding.leader_choices import partitions_with_new_leader
 from metadata.requests import ElectLeadersRequest as LeadersRequest
 from metadata.requests import PartitionName
 from wire.errors import ErrorCode
@@ -56,15 +54,10 @@ async def _elect_named(call: AdminCall, election: Election, asked: list[TopicPar
 
 
 async def _elect_all(call: AdminCall, election: Election) -> ElectLeadersResponse:
-    before = call.node.image
-    while True:
-        answer = await attempt(call.ask(LeadersRequest(election=election)))
-        if isinstance(answer, Failure):
-            return ElectLeadersResponse(error_code=answer.code)
-        assert isinstance(answer, PartitionsChanged), answer
-        if answer.changed < MAX_CHANGES_PER_COMMAND:
-            break
-    elected = (Name(topic.name, index) for topic, index in partitions_with_new_leader(before, call.node.image))
+    changed = await attempt(elect_all(call.node, call.ask, election))
+    if isinstance(changed, Failure):
+        return ElectLeadersResponse(error_code=changed.code)
+    elected = (Name(topic.name, index) for topic, index in changed)
     return ElectLeadersResponse(replica_election_results=_results(dict.fromkeys(elected)))
 
 

@@ -1,14 +1,11 @@
-"""Send elections and reassignments of many partitions to the controller, in commands of limited size.
-
-Each partition has its own outcome, by the name that the client gave.
-"""
+"""The outcomes of an election or a reassignment in Kafka's protocol, by the names that the client gave."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
-from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, duplicates, failure_of, slices
-from metadata.answers import PartitionsChanged
-from metadata.bounds import MAX_CHANGES_PER_COMMAND
+from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, duplicates, failure_of
+from broker.controller.partition_admin import change_partitions
+from metadata.answers import AdminAnswer
 from metadata.requests import AdminRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -34,14 +31,15 @@ async def outcomes_of(
     listed = list(changes)
     twice = duplicates(name for name, _ in listed)
     outcomes: Outcomes = {name: TWICE if name in twice else None for name, _ in listed}
-    once = [(name, change) for name, change in listed if name not in twice]
-    for some in slices(once, MAX_CHANGES_PER_COMMAND):
+
+    async def send(some: tuple[tuple[Name, Change], ...]) -> AdminAnswer | None:
         answer = await attempt(call.ask(request([change for _, change in some])))
         if isinstance(answer, Failure):
             outcomes.update((name, answer) for name, _ in some)
-            continue
-        assert isinstance(answer, PartitionsChanged), answer
-        for refusal in answer.refusals:
-            name = Name(refusal.name or "", refusal.partition)
-            outcomes[name] = failure_of(RefusedError(refusal.code, refusal.message))
+            return None
+        return answer
+
+    refusals = await change_partitions([(name, change) for name, change in listed if name not in twice], send)
+    for key, refusal in refusals.items():
+        outcomes[Name(*key)] = failure_of(RefusedError(refusal.code, refusal.message))
     return outcomes
