@@ -149,11 +149,11 @@ def _deletion_facts(deletion: Deletion) -> dict[str, Any]:
 def _deletion_lines(deletion: Deletion, *, is_done: bool) -> list[str]:
     parts, lines = [], []
     if numbers := [str(number) for number in deletion.checkpoints]:
-        parts.append(f"{'checkpoint' if len(numbers) == 1 else 'checkpoints'} {names_text(numbers)}")
+        parts.append(f"{count(len(numbers), 'checkpoint')} ({names_text(numbers)})")
     if deletion.files_count:
         parts.append(f"{count(deletion.files_count, 'file')} with {size(deletion.size_bytes)}")
     if parts:
-        lines.append(f"{'Deleted' if is_done else 'A complete backup would now delete'} {', and '.join(parts)}.")
+        lines.append(f"{'Deleted' if is_done else 'A complete backup would now delete'} {' and '.join(parts)}.")
     if names := sorted(topic.name for topic in deletion.lost_topics):
         lines.append(f"These deleted topics {'are' if is_done else 'would be'} gone for good: {', '.join(names)}.")
     return lines

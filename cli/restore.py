@@ -42,6 +42,7 @@ from cli.terminal.invocation import command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count, print_document, print_rows, size
 from cli.terminal.setting_units import parse_setting
+from metadata.remote.topic_rules import DAMAGED_SOURCE
 from metadata.topic_configs import MIRROR_SOURCE
 
 
@@ -158,12 +159,9 @@ async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint
         notice(f"Checkpoint {checkpoint.number} has only some topics, and no users or ACLs; --list shows the others.")
     if lacks := lack_lines(checkpoint):  # also with --quiet
         click.echo("kraft: " + lines_text(f"checkpoint {checkpoint.number} is incomplete", lacks), err=True)
-    if mirrors := [
-        topic.name for topic in checkpoint.topics if topic.mirror_source and not names_restore(topic.mirror_source)
-    ]:
-        notice(
-            f"These topics were mirrors, and have only what had been copied from their source: {names_text(mirrors)}."
-        )
+    read_only = [topic for topic in checkpoint.topics if topic.mirror_source not in {"", DAMAGED_SOURCE}]
+    if mirrors := [topic.name for topic in read_only if not names_restore(topic.mirror_source)]:
+        notice(f"These topics were mirrors, and may lack the latest records of their source: {names_text(mirrors)}.")
     for line in await passed_over_lines(store, checkpoint, source.pattern, prefix):
         notice(line)
     return checkpoint
@@ -187,9 +185,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     invocation, store = current(), open_store(source.url)
     client = HttpClient.of(invocation)
     if source.choice == CheckpointChoice() and not takes_over:
-        source = dataclasses.replace(
-            source, choice=await unfinished_choice(client, store, source.pattern, choices.prefix)
-        )
+        choice = await unfinished_choice(client, store, source.pattern, choices.prefix)
+        source = dataclasses.replace(source, choice=choice)
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
@@ -256,7 +253,7 @@ async def _write(
             problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
         topics.open()
     except MissingFileError:
-        # `explaining_deletion` follows if the file will not return.
+        # The same command does not go on if `--keep` has deleted the file; `explaining_deletion` says so then.
         current().notice("The restore is not complete, and its topics are read-only.")
         raise
     except (Failure, StoreError):

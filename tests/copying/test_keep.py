@@ -108,7 +108,7 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     (folder / "topics" / "notes.txt").write_text("not Kraft's")
     before = files_in(folder)
     shown = (await kraft(source, "backup", folder, "--keep", "30d", "--dry-run")).out
-    assert "would now delete checkpoint 1.\nThese deleted topics would be gone for good: gone." in shown
+    assert "would now delete 1 checkpoint (1).\nThese deleted topics would be gone for good: gone." in shown
     assert before == files_in(folder)
     assert "are gone for good: gone." in (await kraft(source, "backup", folder, "--keep", "30d")).out
     assert ([2, 3], False, True) == (numbers_in(folder), gone_folder.exists(), (folder / "topics/notes.txt").exists())
