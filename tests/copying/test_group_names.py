@@ -1,12 +1,13 @@
 """Every name that a Kafka client can give a group passes through backup, restore and mirror."""
 
+import pytest
 from msgspec import Raw, msgpack
 from msgspec.structs import replace
 
 from archive.checkpoints import GROUP_SETTINGS, checkpoint_key, decode_checkpoint, encode_checkpoint
 from broker.groups.all_offsets import collect_all_offsets
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.raw_client import OPENED, RawClient
 from tests.copying.sites import running_site
 from wire.messages import ApiKey
 from wire.messages.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
@@ -25,9 +26,13 @@ async def commit_as_kafka_client(site, group_id, partitions_count):
     partitions = [OffsetCommitRequestPartition(index, committed_offset=0) for index in range(partitions_count)]
     topic = OffsetCommitRequestTopic("t", site.node.image.topic_ids["t"], partitions)
     answer = await client.ask(ApiKey.OFFSET_COMMIT, OffsetCommitRequest(group_id, topics=[topic]))
+    OPENED.remove(client)
+    client.close()
     assert {0} == {partition.error_code for partition in answer.topics[0].partitions}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_name_of_a_group_is_restored_and_mirrored(kraft, source, target, folder, tmp_path, monkeypatch):
     monkeypatch.setattr("cli.mirroring.fetcher.ROUND_S", 0.01)
     monkeypatch.setattr("cli.mirroring.promotion.QUIET_S", 0.05)
