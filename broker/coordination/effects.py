@@ -5,14 +5,22 @@ The driver takes them after each call, writes first and then answers, so that no
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from broker.coordination.deadlines import Deadlines, Key
 from broker.producer import Producer
 from wire.errors import ErrorCode
 
-Call = int
-"""The number under which the driver knows a client's waiting request."""
+Answer = TypeVar("Answer")
+
+
+class Call(Generic[Answer]):
+    """A client's waiting request, with the type of its answer. The driver makes it, and the core answers it once.
+
+    It has no content: the driver knows a call by its identity.
+    """
+
+    __slots__ = ()
 
 
 class Now(NamedTuple):
@@ -72,18 +80,18 @@ def merge(writes: Sequence[Write]) -> Write:
 class Effects(Generic[Key]):
     """What to do now; deadlines stay until they are cleared."""
 
-    answers: list[tuple[Call, object]] = field(default_factory=list)
+    answers: list[tuple[Call[Any], object]] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
     deadlines: Deadlines[Key] = field(default_factory=Deadlines)
 
-    def answer(self, call: Call, answer: object) -> None:
+    def answer(self, call: Call[Answer], answer: Answer) -> None:
         self.answers.append((call, answer))
 
-    def once(self, call: Call) -> Callable[[object], None]:
+    def once(self, call: Call[Answer]) -> Callable[[Answer], None]:
         """Return a function that answers `call` only once, since a write that timed out may still succeed."""
         is_answered = False
 
-        def answer(answer: object) -> None:
+        def answer(answer: Answer) -> None:
             nonlocal is_answered
             if not is_answered:
                 is_answered = True
@@ -91,7 +99,7 @@ class Effects(Generic[Key]):
 
         return answer
 
-    def take_answers(self) -> list[tuple[Call, object]]:
+    def take_answers(self) -> list[tuple[Call[Any], object]]:
         taken, self.answers = self.answers, []
         return taken
 

@@ -10,14 +10,13 @@ log or not (S15). Invariants:
 """
 
 import asyncio
-import itertools
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from broker.coordination.effects import Call, Effects, Now, Write
+from broker.coordination.effects import Answer, Call, Effects, Now, Write
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
@@ -39,6 +38,7 @@ WATERMARK_WAIT_MS: Final = 1_000
 LATE_WAIT_MS: Final = 600_000
 
 _NOT_COORDINATOR: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR})
+_UNANSWERED: Final = object()
 _PASSED_ON: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_PRODUCER_EPOCH})
 
 
@@ -89,9 +89,9 @@ class Shard(ABC, Generic[Core]):
         self.has_lost_records = False
         self._last_failure = ErrorCode.NONE
         self._node = node
-        self._calls = itertools.count(1)
-        self._futures: dict[Call, asyncio.Future[Any]] = {}
-        self._answers: dict[Call, object] = {}
+        self._futures: dict[Call[Any], asyncio.Future[Any]] = {}
+        self._answers: dict[Call[Any], Any] = {}
+        """The calls for which `ask` is running, with their answers so far. They need no future."""
         self._pending: deque[_PendingWrite] = deque()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -186,21 +186,22 @@ class Shard(ABC, Generic[Core]):
 
     # ---- requests
 
-    def ask(self, key: str, question: Callable[[Core, Call, Now], None]) -> NowOrLater[Any]:
-        """Call the core; returns its answer or a future for it. Cancelling the future cancels the call.
+    def ask(
+        self, key: str, call: Call[Answer], question: Callable[[Core, Now], None]
+    ) -> NowOrLater[Answer | ErrorCode]:
+        """Run `question`, which gives the new `call` to the core; returns the core's answer or a future for it.
 
-        The future's result is ErrorCode.NOT_COORDINATOR if this epoch ends first.
+        The future's result is ErrorCode.NOT_COORDINATOR if this epoch ends first. Cancelling it cancels the call.
         """
-        call = next(self._calls)
-        self._answers[call] = None
+        self._answers[call] = _UNANSWERED
         try:
-            question(self.core, call, self.now())
+            question(self.core, self.now())
             self._carry_out()
         finally:
-            answer = self._answers.pop(call)
-        if answer is not None:
+            answer: Answer = self._answers.pop(call)
+        if answer is not _UNANSWERED:
             return answer
-        future: asyncio.Future[Any] = self._node.loop.create_future()
+        future: asyncio.Future[Answer | ErrorCode] = self._node.loop.create_future()
         self._futures[call] = future
         future.add_done_callback(lambda done: self._cancel_call(key, call) if done.cancelled() else None)
         return future
@@ -214,7 +215,7 @@ class Shard(ABC, Generic[Core]):
     def now(self) -> Now:
         return Now(self._node.clock.monotonic_ms(), self._node.clock.wall_ms())
 
-    def _cancel_call(self, _: str, call: Call, /) -> None:
+    def _cancel_call(self, _: str, call: Call[Any], /) -> None:
         """The client of this call has disconnected."""
         self._futures.pop(call, None)
 
@@ -243,7 +244,7 @@ class Shard(ABC, Generic[Core]):
                 self._deliver(call, answer)
         self._arm()
 
-    def _deliver(self, call: Call, answer: object) -> None:
+    def _deliver(self, call: Call[Any], answer: object) -> None:
         if call in self._answers:
             self._answers[call] = answer
         elif (future := self._futures.pop(call, None)) is not None and not future.done():

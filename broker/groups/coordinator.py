@@ -6,6 +6,7 @@ protocol, and `offsets` those of committed offsets. Errors are Kafka's. Invarian
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
@@ -42,7 +43,7 @@ class GroupCoordinator:
 
     # ---- members that use the classic protocol
 
-    def join(self, call: Call, joining: Joining, now: Now) -> None:
+    def join(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
         """Answer with a JoinGroupResponse when all members have joined."""
         request = joining.request
         group = self.groups.get(request.group_id)
@@ -73,8 +74,8 @@ class GroupCoordinator:
         can_join = isinstance(group, ClassicGroup | ConsumerGroup)
         return ErrorCode.NONE if can_join else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
-    def sync(self, call: Call, request: SyncGroupRequest, now: Now) -> None:
-        """Answer with a SyncGroupResponse when the leader's assignments are in the log."""
+    def sync(self, call: Call[SyncGroupResponse], request: SyncGroupRequest, now: Now) -> None:
+        """Answer when the leader's assignments are in the log."""
         group, refusal = self._active_group(request.group_id)
         if group is None:
             self.effects.answer(call, SyncGroupResponse(error_code=refusal))
@@ -104,7 +105,7 @@ class GroupCoordinator:
         self.offsets.remove_if_unused(group)
         return codes
 
-    def cancel_call(self, group_id: str, call: Call, now: Now) -> None:
+    def cancel_call(self, group_id: str, call: Call[Any], now: Now) -> None:
         """The client of this call has disconnected."""
         if isinstance(group := self.groups.get(group_id), ClassicGroup):
             group.cancel_call(call, now)

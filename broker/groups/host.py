@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
+from broker.coordination.effects import Call
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.turn_limit import TurnLimit
 from broker.errors import OutcomeUnknownError
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
     from broker.access.identity import Identity
     from broker.configuration.part_settings import GroupSettings
-    from broker.coordination.effects import Call, Now
+    from broker.coordination.effects import Answer, Now
     from broker.groups.classic.member import Joining
     from broker.groups.consumer.heartbeats import Heartbeat
     from broker.groups.coordinator import GroupCoordinator
@@ -105,12 +106,14 @@ class GroupHost(CoordinatorHost["GroupShard"]):
     def join(self, joining: Joining) -> NowOrLater[JoinGroupResponse]:
         """Answer when all members have joined. Cancel the future if the client disconnects."""
         request = joining.request
-        answer = self._ask(request.group_id, lambda core, call, now: core.join(call, joining, now))
+        call: Call[JoinGroupResponse] = Call()
+        answer = self._ask(request.group_id, call, lambda core, now: core.join(call, joining, now))
         return _or_refusal(answer, partial(JoinGroupResponse, member_id=request.member_id))
 
     def sync(self, request: SyncGroupRequest) -> NowOrLater[SyncGroupResponse]:
         """Answer when the leader's assignments are in the log. Cancel the future if the client disconnects."""
-        answer = self._ask(request.group_id, lambda core, call, now: core.sync(call, request, now))
+        call: Call[SyncGroupResponse] = Call()
+        answer = self._ask(request.group_id, call, lambda core, now: core.sync(call, request, now))
         return _or_refusal(answer, SyncGroupResponse)
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
@@ -130,7 +133,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return self._heartbeats.run(partial(self._ask_heartbeat, beat))
 
     def _ask_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
-        answer = self._ask(beat.request.group_id, lambda core, call, now: core.consumers.heartbeat(call, beat, now))
+        call: Call[ConsumerGroupHeartbeatResponse] = Call()
+        answer = self._ask(beat.request.group_id, call, lambda core, now: core.consumers.heartbeat(call, beat, now))
         return _or_refusal(answer, ConsumerGroupHeartbeatResponse)
 
     def pattern_of(self, group_id: str, member_id: str) -> str:
@@ -143,7 +147,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     def commit(self, commit: OffsetsToCommit, producer: Producer | None = None) -> NowOrLater[ChangeResult]:
         """Answer when the log has the offsets; with a `producer` they are pending until its transaction ends."""
-        return self._ask(commit.group_id, lambda core, call, now: core.offsets.commit(call, commit, now, producer))
+        call: Call[ChangeResult] = Call()
+        return self._ask(commit.group_id, call, lambda core, now: core.offsets.commit(call, commit, now, producer))
 
     # ---- changes from outside of a group: these are audited
 
@@ -151,33 +156,38 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self, commit: OffsetsToCommit, requester: Identity | None, *, connection: Hashable | None = None
     ) -> NowOrLater[ChangeResult]:
         """Commit offsets without a member. `connection`: that of a client which may be a consumer."""
+        call: Call[ChangeResult] = Call()
         is_back = False
 
-        def question(core: GroupCoordinator, call: Call, now: Now) -> None:
+        def question(core: GroupCoordinator, now: Now) -> None:
             nonlocal is_back
             is_back = moves_back(commit, core.offsets.committed(commit.group_id))
             core.offsets.commit(call, commit, now)
 
-        answer = self._ask(commit.group_id, question)
+        answer = self._ask(commit.group_id, call, question)
         self.audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))
         return answer
 
     def delete_offsets(
         self, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None
     ) -> NowOrLater[ChangeResult]:
-        answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_offsets(call, group_id, partitions))
+        call: Call[ChangeResult] = Call()
+        answer = self._ask(group_id, call, lambda core, _: core.offsets.delete_offsets(call, group_id, partitions))
         self.audit.delete_offsets(answer, group_id, partitions, requester)
         return answer
 
     def delete_group(self, group_id: str, requester: Identity | None) -> NowOrLater[ErrorCode]:
-        answer = self._ask(group_id, lambda core, call, _: core.offsets.delete_group(call, group_id))
+        call: Call[ErrorCode] = Call()
+        answer = self._ask(group_id, call, lambda core, _: core.offsets.delete_group(call, group_id))
         self.audit.delete_group(answer, group_id, requester)
         return answer
 
-    def _ask(self, group_id: str, question: Callable[[GroupCoordinator, Call, Now], None]) -> NowOrLater[Any]:
+    def _ask(
+        self, group_id: str, call: Call[Answer], question: Callable[[GroupCoordinator, Now], None]
+    ) -> NowOrLater[Answer | ErrorCode]:
         """The core's answer (see `Shard.ask`), or an ErrorCode if this broker does not coordinate the group."""
         try:
-            return self.shard(group_id).ask(group_id, question)
+            return self.shard(group_id).ask(group_id, call, question)
         except RefusedError as refused:
             return refused.code
 
@@ -252,9 +262,9 @@ class GroupHost(CoordinatorHost["GroupShard"]):
                     await shard.forget_deleted()
 
 
-def _or_refusal(answer: NowOrLater[Any], response: Callable[..., Response]) -> NowOrLater[Response]:
+def _or_refusal(answer: NowOrLater[Response | ErrorCode], response: Callable[..., Response]) -> NowOrLater[Response]:
     """Turn a bare error code into a response that has it."""
-    return then(answer, lambda one: response(error_code=one) if isinstance(one, ErrorCode) else one)
+    return then(answer, lambda given: response(error_code=given) if isinstance(given, ErrorCode) else given)
 
 
 def _expire_offsets(group_ids: list[str], core: GroupCoordinator, now: Now) -> None:

@@ -17,7 +17,15 @@ from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
 from broker.groups.cuts import Cut, Cuts
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
-from broker.groups.offsets import Codes, CommittedOffset, GroupOffsets, OffsetsToCommit, StableOffsets, TopicPartition
+from broker.groups.offsets import (
+    ChangeResult,
+    Codes,
+    CommittedOffset,
+    GroupOffsets,
+    OffsetsToCommit,
+    StableOffsets,
+    TopicPartition,
+)
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record
 from broker.groups.topic_offsets import TopicOffsets
@@ -50,7 +58,9 @@ class OffsetStore:
 
     # ---- commits
 
-    def commit(self, call: Call, commit: OffsetsToCommit, now: Now, producer: Producer | None = None) -> None:
+    def commit(
+        self, call: Call[ChangeResult], commit: OffsetsToCommit, now: Now, producer: Producer | None = None
+    ) -> None:
         """Answer with an error code for each partition when the offsets are committed in the log.
 
         With a `producer` they are pending until its transaction ends. GROUP_ID_NOT_FOUND: an unknown group has no
@@ -79,7 +89,7 @@ class OffsetStore:
             return
         self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
 
-    def _answer_once(self, call: Call, codes: Codes) -> Callable[[ErrorCode], None]:
+    def _answer_once(self, call: Call[ChangeResult], codes: Codes) -> Callable[[ErrorCode], None]:
         """Answer with `codes`; accepted partitions get the outcome of the write."""
         answer = self._effects.once(call)
 
@@ -244,7 +254,7 @@ class OffsetStore:
 
     # ---- administration
 
-    def delete_offsets(self, call: Call, group_id: str, partitions: Iterable[TopicPartition]) -> None:
+    def delete_offsets(self, call: Call[ChangeResult], group_id: str, partitions: Iterable[TopicPartition]) -> None:
         """Answer with an error code for each partition, or with one for the whole group."""
         group = self.existing_group(group_id)
         if group is None or group.type is GroupType.SHARE:
@@ -265,7 +275,7 @@ class OffsetStore:
         else:
             self._effects.answer(call, codes)
 
-    def delete_group(self, call: Call, group_id: str) -> None:
+    def delete_group(self, call: Call[ErrorCode], group_id: str) -> None:
         """Answer with an error code when the deletion is in the log."""
         group = self.existing_group(group_id)
         if group is None or group.type is GroupType.SHARE:  # `ShareCoordinator` deletes those

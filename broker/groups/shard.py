@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now, Write
@@ -115,15 +115,15 @@ class GroupShard(Shard[GroupCoordinator]):
 
     async def confirm_leadership(self) -> ErrorCode:
         """Write a record that changes nothing; NONE if it is committed, so that this shard still leads (T5)."""
+        call: Call[ErrorCode] = Call()
 
-        def write(core: GroupCoordinator, call: Call, _: Now) -> None:
+        def write(core: GroupCoordinator, _: Now) -> None:
             answer = core.effects.once(call)
             core.effects.writes.append(
                 Write([NO_CHANGE], lambda _: answer(ErrorCode.NONE), lambda code, _: answer(code))
             )
 
-        outcome = self.ask("", write) if self.leads else ErrorCode.NOT_COORDINATOR
-        return ErrorCode(await result_of(outcome))
+        return await result_of(self.ask("", call, write)) if self.leads else ErrorCode.NOT_COORDINATOR
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""
@@ -138,7 +138,7 @@ class GroupShard(Shard[GroupCoordinator]):
         while self.leads and self.is_loaded and self.execute(lambda *_: forget(FORGETTING_AT_ONCE)):
             await self.wait_until_written()
 
-    def _cancel_call(self, group_id: str, call: Call, /) -> None:
+    def _cancel_call(self, group_id: str, call: Call[Any], /) -> None:
         """The client of this call has disconnected."""
         if self._futures.pop(call, None) is not None and not self.is_over:
             self.execute(lambda core, now: core.cancel_call(group_id, call, now))

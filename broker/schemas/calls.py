@@ -159,7 +159,11 @@ ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectMode, ImportRe
 
 @contextmanager
 def refusals_as_sent() -> Iterator[None]:
-    """Between brokers a refusal of the registry is a POLICY_VIOLATION whose message begins with its code."""
+    """Turn a RegistryError into the error that travels between brokers; `refusals_as_received` turns it back.
+
+    A reply has no field for the registry's own code, and released nodes refuse a new one. So the error is a
+    POLICY_VIOLATION whose message begins with that code. Only these two functions know this.
+    """
     try:
         yield
     except RegistryError as error:
@@ -168,6 +172,7 @@ def refusals_as_sent() -> Iterator[None]:
 
 @contextmanager
 def refusals_as_received() -> Iterator[None]:
+    """Raise the RegistryError that the coordinator has sent through `refusals_as_sent`."""
     try:
         yield
     except RefusedError as refused:

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import structs
 
-from broker.calls.messages import BrokerCall
+from broker.calls.messages import Answer, BrokerCall
 from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import ExportedPart, Registered
@@ -73,11 +73,11 @@ class RegistryCoordinator:
         self._turn = asyncio.Lock()
         self._exports: dict[str, list[Entry]] = {}
 
-    async def answer(self, call: BrokerCall[Any]) -> Any:
+    async def answer(self, call: BrokerCall[Answer]) -> Answer:
         """Raises RegistryError, RefusedError or OutcomeUnknownError."""
-        if (answer := ANSWERS.get(type(call))) is not None:
-            return answer(self._registry, call)
-        return await METHODS[type(call)](self, call)
+        read = ANSWERS.get(type(call))
+        answer: Answer = await METHODS[type(call)](self, call) if read is None else read(self._registry, call)
+        return answer
 
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[None]:

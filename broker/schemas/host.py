@@ -108,8 +108,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             if own is None or own.epoch != self._node.broker_epoch:  # its image may be from before the log
                 raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {self._node.broker_id} is starting")
             if not isinstance(call, calls.ADDING_CALLS):
-                answer: Answer = await self._empty.answer(call)
-                return answer
+                return await self._empty.answer(call)
             try:
                 check_version(image, OPERATIONS_METADATA_VERSION, "the schema registry")
             except RefusedError as refused:

@@ -32,7 +32,7 @@ class RegistryCore:
     def expire(self, now: Now) -> None:
         """The registry has no deadlines."""
 
-    def write(self, call: Call, changes: Sequence[Change], records: list[LogRecord]) -> None:
+    def write(self, call: Call[ErrorCode], changes: Sequence[Change], records: list[LogRecord]) -> None:
         """Answer with an error code. Changes take effect when they are committed, also after the answer (C1)."""
         answer = self.effects.once(call)
 
@@ -88,7 +88,8 @@ class RegistryShard(Shard[RegistryCore]):
         records = await collect(LogRecord(*encode_change(change)) for change in changes)
         if not self.leads:
             raise not_coordinator()
-        code = await result_of(self.ask("", lambda core, call, _: core.write(call, changes, records)))
+        call: Call[ErrorCode] = Call()
+        code = await result_of(self.ask("", call, lambda core, _: core.write(call, changes, records)))
         if code is not ErrorCode.NONE:
             reason = "the change is not committed, but may still be: the registry's log lacks replicas, or is moving"
             raise OutcomeUnknownError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)

@@ -8,17 +8,18 @@ Methods raise RefusedError or OutcomeUnknownError.
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity
+from broker.calls.messages import Answer, BrokerCall
 from broker.coordination.effects import Call, Now
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
-from broker.groups.share.coordinator import Heartbeat, ShareCoordinator
+from broker.groups.share.coordinator import Heartbeat, Result, ShareAnswer, ShareCoordinator
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_STARTED, Opened, SharedPartition, ShareState
@@ -73,7 +74,7 @@ class PartitionView(NamedTuple):
         return self.state.start_offset if self.progress is None else self.progress.start_offset
 
 
-Question = Callable[[ShareCoordinator, Call, Now], None]
+Change = Callable[[ShareCoordinator, Now], Result]
 
 
 class ShareDirectory:
@@ -91,11 +92,12 @@ class ShareDirectory:
         """The group; raises GROUP_ID_NOT_FOUND, and as `GroupHost.shard`."""
         return self._groups.shard(group_id).core.shares.require(group_id)
 
-    def _ask(self, group_id: str, question: Question) -> NowOrLater[Any]:
-        """Return the core's answer, for `_result`."""
+    def _ask(self, group_id: str, change: Change[Result]) -> NowOrLater[ShareAnswer[Result]]:
+        """Run `change` in the group's core; the answer comes when the log has committed it."""
         shard = self._groups.shard(group_id)
         shares = shard.core.shares
-        answer = shard.ask(group_id, lambda _, call, now: question(shares, call, now))
+        call: Call[ShareAnswer[Result]] = Call()
+        answer = shard.ask(group_id, call, lambda _, now: shares.answer_when_committed(call, change, now))
         while shares.unstarted:
             if (unstarted := shares.unstarted.popitem()[0]) not in self._starting:
                 self._starting.add(unstarted)
@@ -110,9 +112,9 @@ class ShareDirectory:
     def heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
         """The answer has the error code."""
         try:
-            answer = self._ask(heartbeat.request.group_id, lambda core, call, now: core.heartbeat(call, heartbeat, now))
+            answer = self._ask(heartbeat.request.group_id, lambda core, now: core.heartbeat(heartbeat, now))
         except RefusedError as refused:
-            answer = (refused,)
+            return _heartbeat_response(refused)
         return then(answer, _heartbeat_response)
 
     async def _start(self, shard: GroupShard, group_id: str) -> None:
@@ -127,25 +129,17 @@ class ShareDirectory:
 
     async def open(self, call: OpenShare) -> Opened:
         group_id, leader, position = call.group_id, (call.quorum_id, call.leader_epoch), self._position(call.group_id)
-        opened: Opened = await _result(
-            self._ask(group_id, lambda core, number, _: core.open(number, group_id, call.partition, leader, position))
-        )
-        return opened
+        answer = self._ask(group_id, lambda core, _: core.open(group_id, call.partition, leader, position))
+        return await _result(answer)
 
     async def save(self, call: SaveShares) -> list[bool]:
-        outcomes: list[bool] = await _result(
-            self._ask(call.group_id, lambda core, number, now: core.save(number, call.group_id, call.shares, now))
-        )
-        return outcomes
+        answer = self._ask(call.group_id, lambda core, now: core.save(call.group_id, call.shares, now))
+        return await _result(answer)
 
     async def enlist(self, call: EnlistWorkers) -> Presets | None:
         group_id = call.group_id
-        presets: Presets | None = await _result(
-            self._ask(
-                group_id, lambda core, number, now: core.enlist(number, group_id, call.topic_ids, call.presets, now)
-            )
-        )
-        return presets
+        answer = self._ask(group_id, lambda core, now: core.enlist(group_id, call.topic_ids, call.presets, now))
+        return await _result(answer)
 
     # ---- operators
 
@@ -183,13 +177,13 @@ class ShareDirectory:
         }
         commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, named)
 
-        def reset(core: ShareCoordinator, call: Call, now: Now) -> None:
+        def reset(core: ShareCoordinator, now: Now) -> None:
             group = core.groups.get(group_id) if only_forward else None
             starts = {} if group is None else {one: state.start_offset for one, state in group.partitions()}
             ahead = {
                 one: state for one, state in states.items() if one not in starts or starts[one] < state.start_offset
             }
-            core.reset(call, group_id, ahead, presets, self._position(group_id), now)
+            core.reset(group_id, ahead, presets, self._position(group_id), now)
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
         await self._change(
@@ -204,7 +198,7 @@ class ShareDirectory:
         named = [TopicPartition(state.topic_name, partition.partition) for partition, state in views]
         await self._change(
             group_id,
-            lambda core, call, now: core.delete_topics(call, group_id, topic_ids, now),
+            lambda core, now: core.delete_topics(group_id, topic_ids, now),
             lambda code: self._groups.audit.delete_offsets(code, group_id, named, requester),
         )
         await self._drop(group_id, [partition for partition, _ in views])
@@ -213,15 +207,17 @@ class ShareDirectory:
         partitions = [partition for partition, _ in self.group(group_id).partitions()]
         await self._change(
             group_id,
-            lambda core, call, now: core.delete(call, group_id, now),
+            lambda core, now: core.delete(group_id, now),
             lambda code: self._groups.audit.delete_group(code, group_id, requester),
         )
         await self._drop(group_id, partitions)
 
-    async def _change(self, group_id: str, question: Question, audit: Callable[[NowOrLater[ErrorCode]], None]) -> None:
+    async def _change(
+        self, group_id: str, change: Change[None], audit: Callable[[NowOrLater[ErrorCode]], None]
+    ) -> None:
         with suppress(RefusedError):  # the core checks again, with what the leaders have reported now
             await self.check_unused(group_id)
-        answer = self._ask(group_id, question)
+        answer = self._ask(group_id, change)
         audit(then(answer, _code_of))
         await _result(answer)
 
@@ -243,7 +239,7 @@ class ShareDirectory:
         leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
         return None if leader is None else leader.broker_id
 
-    async def _call(self, broker_id: int, call: InspectShares | DropShares) -> Any:
+    async def _call(self, broker_id: int, call: BrokerCall[Answer]) -> Answer | None:
         """The leader's answer; None if there is none in time."""
         with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
             async with asyncio.timeout(LEADER_S):
@@ -314,26 +310,23 @@ class ShareDirectory:
                 )
 
 
-def _code_of(answer: ErrorCode | tuple[Any]) -> ErrorCode:
-    if isinstance(answer, ErrorCode):
-        return answer
-    return answer[0].code if isinstance(answer[0], RefusedError) else ErrorCode.NONE
+def _code_of(answer: ShareAnswer[None]) -> ErrorCode:
+    return answer.code if isinstance(answer, RefusedError) else answer or ErrorCode.NONE
 
 
-async def _result(pending: NowOrLater[Any]) -> Any:
+async def _result(pending: NowOrLater[ShareAnswer[Result]]) -> Result:
     """Return the result in an answer of `ShareCoordinator`, or raise its error."""
-    answer: Any = await result_of(pending)
+    answer: ShareAnswer[Result] = await result_of(pending)
     if isinstance(answer, ErrorCode):
         raise OutcomeUnknownError(answer, "the group's coordinator has changed, or its replicas do not take the write")
-    if isinstance(answer[0], RefusedError):
-        raise answer[0]
-    return answer[0]
+    if isinstance(answer, RefusedError):
+        raise answer
+    return answer
 
 
-def _heartbeat_response(answer: ErrorCode | tuple[Any]) -> ShareGroupHeartbeatResponse:
+def _heartbeat_response(answer: ShareAnswer[ShareGroupHeartbeatResponse]) -> ShareGroupHeartbeatResponse:
     if isinstance(answer, ErrorCode):
         return ShareGroupHeartbeatResponse(error_code=answer)
-    if isinstance(refused := answer[0], RefusedError):
-        return ShareGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
-    response: ShareGroupHeartbeatResponse = answer[0]
-    return response
+    if isinstance(answer, RefusedError):
+        return ShareGroupHeartbeatResponse(error_code=answer.code, error_message=answer.message)
+    return answer

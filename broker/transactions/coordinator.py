@@ -32,7 +32,7 @@ LOADED_LIFETIME_MS_MIN: Final = 3_600_000
 """A loaded id does not expire sooner than this, since its age comes from the wall clock, which may be wrong."""
 DUE_AT_ONCE: Final = 100
 
-Outcome = Transaction | RefusedError
+TransactionAnswer = Transaction | RefusedError
 Rule = Callable[[Transaction, Now], Transaction]
 
 
@@ -44,7 +44,7 @@ class Timer(Enum):
 
 
 class _Request(NamedTuple):
-    call: Call
+    call: Call[TransactionAnswer]
     rule: Rule
     deadline_ms: float
     always_writes: bool
@@ -56,7 +56,7 @@ class _Request(NamedTuple):
 class _Uncommitted:
     """A write, and the answers that wait for it."""
 
-    answers: list[tuple[Call, Outcome]] = field(default_factory=list)
+    answers: list[tuple[Call[TransactionAnswer], TransactionAnswer]] = field(default_factory=list)
     is_appended: bool = False
     is_committed: bool = False
     failure: RefusedError | None = None
@@ -80,7 +80,7 @@ class TransactionCoordinator:
 
     # ---- requests
 
-    def init_producer(self, call: Call, asked: InitProducer, now: Now) -> None:
+    def init_producer(self, call: Call[TransactionAnswer], asked: InitProducer, now: Now) -> None:
         """The answer is PrepareAbort if the producer must ask again; raises the errors of `new_producer`."""
         name, limit_ms = asked.transactional_id, self._settings.timeout_ms_max
         if not 0 < asked.timeout_ms <= limit_ms:
@@ -104,7 +104,7 @@ class TransactionCoordinator:
 
         self._handle(name, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=True), now)
 
-    def add_partitions(self, call: Call, asked: AddPartitions, now: Now) -> None:
+    def add_partitions(self, call: Call[TransactionAnswer], asked: AddPartitions, now: Now) -> None:
         def rule(known: Transaction, now: Now) -> Transaction:
             if asked.verify_only:
                 transitions.check_current(known, asked.producer)
@@ -113,7 +113,7 @@ class TransactionCoordinator:
 
         self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=False), now)
 
-    def end(self, call: Call, asked: EndTransaction, now: Now) -> None:
+    def end(self, call: Call[TransactionAnswer], asked: EndTransaction, now: Now) -> None:
         def rule(known: Transaction, _: Now) -> Transaction:
             if asked.raises_epoch:
                 ended = transitions.end_epoch(known, asked.producer, self._new_producer, commits=asked.commits)
@@ -125,7 +125,7 @@ class TransactionCoordinator:
 
         self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms + WAIT_MS, always_writes=True), now)
 
-    def await_end(self, call: Call, asked: AwaitEnd, now: Now) -> None:
+    def await_end(self, call: Call[TransactionAnswer], asked: AwaitEnd, now: Now) -> None:
         def rule(known: Transaction, _: Now) -> Transaction:
             transitions.check_not_ending(known)
             return known
@@ -133,7 +133,7 @@ class TransactionCoordinator:
         request = _Request(call, rule, now.monotonic_ms + asked.wait_ms, always_writes=False)
         self._handle(asked.transactional_id, request, now)
 
-    def abort(self, call: Call, asked: AbortTransaction, now: Now) -> None:
+    def abort(self, call: Call[TransactionAnswer], asked: AbortTransaction, now: Now) -> None:
         def rule(known: Transaction, _: Now) -> Transaction:
             if known.state is State.ONGOING:
                 return transitions.fence(known, self._new_producer)
@@ -169,15 +169,15 @@ class TransactionCoordinator:
         for request in self._waiting.pop(name, ()):
             self._handle(name, request, now)
 
-    def _answer(self, name: str, call: Call, outcome: Outcome) -> None:
+    def _answer(self, name: str, call: Call[TransactionAnswer], answer: TransactionAnswer) -> None:
         """Answer when the last write of the id is committed."""
         write = self._uncommitted.get(name)
         if write is None:
-            self.effects.answer(call, outcome)
+            self.effects.answer(call, answer)
         elif write.failure is not None:
             self.effects.answer(call, write.failure)
         else:
-            write.answers.append((call, outcome))
+            write.answers.append((call, answer))
 
     # ---- the log
 

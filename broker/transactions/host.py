@@ -7,7 +7,7 @@ taken effect, and the caller repeats it. Nothing is served before every broker k
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
@@ -28,7 +28,7 @@ from broker.transactions.calls import (
     InitProducer,
     Membership,
 )
-from broker.transactions.coordinator import TransactionCoordinator
+from broker.transactions.coordinator import TransactionAnswer, TransactionCoordinator
 from broker.transactions.shard import TransactionShard
 from broker.transactions.transaction import Transaction
 from broker.transactions.transitions import check_not_ending
@@ -50,6 +50,8 @@ RETRIABLE: Final = frozenset(
 )
 _FENCING: Final = frozenset({ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING})
 """Errors that end a producer. A former coordinator must not give them, since it lacks the producer's later epochs."""
+
+Request = TypeVar("Request", bound=InitProducer | AddPartitions | EndTransaction | AwaitEnd | AbortTransaction)
 
 
 class TransactionHost(CoordinatorHost[TransactionShard]):
@@ -157,13 +159,12 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         return self.shard(transactional_id)
 
     async def _ask(
-        self,
-        method: Callable[[TransactionCoordinator, Call, Any, Now], None],
-        asked: InitProducer | AddPartitions | EndTransaction | AwaitEnd | AbortTransaction,
+        self, method: Callable[[TransactionCoordinator, Call[TransactionAnswer], Request, Now], None], asked: Request
     ) -> Transaction:
         name = asked.transactional_id
         shard = self._shard_of(name)
-        answer: object = await result_of(shard.ask(name, lambda core, call, now: method(core, call, asked, now)))
+        call: Call[TransactionAnswer] = Call()
+        answer = await result_of(shard.ask(name, call, lambda core, now: method(core, call, asked, now)))
         if isinstance(answer, Transaction):
             return answer
         if not isinstance(answer, RefusedError) or (answer.code in _FENCING and shard.replica.may_be_replaced):

@@ -11,6 +11,7 @@ are refused (fencing). Invariants:
 """
 
 from collections.abc import Mapping
+from typing import Any
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Committed, Effects, Failed, LogRecord, Now, Write
@@ -82,7 +83,7 @@ class ClassicGroup(ClassicFacts):
 
     # ---- joining
 
-    def join(self, call: Call, joining: Joining, now: Now) -> None:
+    def join(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
         request = joining.request
         member_id, protocols = request.member_id, joining.protocols
         if not self._has_capacity(request, protocols):
@@ -119,7 +120,7 @@ class ClassicGroup(ClassicFacts):
         is_same_type = not len(self.members) or protocol_type == self.protocol_type
         return bool(protocol_type) and is_same_type and self.members.all_support_one_of(protocols)
 
-    def _join_again(self, call: Call, joining: Joining, now: Now) -> None:
+    def _join_again(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
         request = joining.request
         member_id, instance_id = request.member_id, request.group_instance_id
         if member_id in self._pending and instance_id is None:
@@ -141,7 +142,7 @@ class ClassicGroup(ClassicFacts):
         self._wait_for_join(member, call)
         self._rebalance(now)
 
-    def _add(self, call: Call, member: Member, now: Now, protocol_type: str) -> None:
+    def _add(self, call: Call[JoinGroupResponse], member: Member, now: Now, protocol_type: str) -> None:
         if not len(self.members):
             self.protocol_type = protocol_type
         self.members.add(member)
@@ -152,18 +153,18 @@ class ClassicGroup(ClassicFacts):
         self._wait_for_join(member, call)
         self._rebalance(now)
 
-    def _wait_for_join(self, member: Member, call: Call) -> None:
+    def _wait_for_join(self, member: Member, call: Call[JoinGroupResponse]) -> None:
         before = self.members.wait_for_join(member, call)
         if before is not None:
             self._refuse_join(before, ErrorCode.REBALANCE_IN_PROGRESS, member.member_id)
         self._clear_deadline(Event.SESSION, member.member_id)
 
-    def _refuse_join(self, call: Call, code: ErrorCode, member_id: str) -> None:
+    def _refuse_join(self, call: Call[JoinGroupResponse], code: ErrorCode, member_id: str) -> None:
         self._effects.answer(call, JoinGroupResponse(error_code=code, member_id=member_id))
 
     # ---- static members (KIP-345)
 
-    def _join_as_instance(self, call: Call, joining: Joining, instance_id: str, now: Now) -> None:
+    def _join_as_instance(self, call: Call[JoinGroupResponse], joining: Joining, instance_id: str, now: Now) -> None:
         """Join a static member. If it is known, the new process takes its place and the old one is fenced."""
         member = self.members.of_instance(instance_id)
         new = joining.as_member(joining.new_member_id, knows_its_id=True)
@@ -197,7 +198,9 @@ class ClassicGroup(ClassicFacts):
             del self._unsynced[old_id]
             self._unsynced[member_id] = None
 
-    def _store_replacement(self, call: Call, member: Member, joining: Joining, old_leader: str | None) -> None:
+    def _store_replacement(
+        self, call: Call[JoinGroupResponse], member: Member, joining: Joining, old_leader: str | None
+    ) -> None:
         """Continue the generation with the member's new id, once that is in the log.
 
         If the write fails, the old id stays fenced, since the log may have the new one after all; the client retries.
@@ -298,7 +301,7 @@ class ClassicGroup(ClassicFacts):
 
     # ---- assignments
 
-    def sync(self, call: Call, request: SyncGroupRequest, now: Now) -> None:
+    def sync(self, call: Call[SyncGroupResponse], request: SyncGroupRequest, now: Now) -> None:
         member, refusal = find_current_member(self, request.member_id, request.group_instance_id, request.generation_id)
         if member is not None:
             refusal = self._sync_error(request)
@@ -422,7 +425,7 @@ class ClassicGroup(ClassicFacts):
         self._clear_deadline(Event.PENDING_JOIN, member_id)
         self._complete_if_all_joined(now)
 
-    def cancel_call(self, call: Call, now: Now) -> None:
+    def cancel_call(self, call: Call[Any], now: Now) -> None:
         """The client disconnected while it waited: the member's session starts, unless it never got its id."""
         for member in self.members:
             if member.joining == call:

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from broker.coordination.effects import Call
 from broker.groups.group import GroupMember
-from wire.messages.join_group import JoinGroupRequest
+from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
+from wire.messages.sync_group import SyncGroupResponse
 
 NO_BYTES = b""
 
@@ -30,8 +31,8 @@ class Member(GroupMember):
 
     protocols: tuple[Protocol, ...]
     assignment: bytes = NO_BYTES
-    joining: Call | None = None
-    syncing: Call | None = None
+    joining: Call[JoinGroupResponse] | None = None
+    syncing: Call[SyncGroupResponse] | None = None
     knows_its_id: bool = True
     """False until an answer has carried the member's id. If the connection ends before that, no client will use the
     id."""
@@ -134,13 +135,13 @@ class Members:
         member.member_id = member_id
         self._by_id[member_id] = member
 
-    def wait_for_join(self, member: Member, call: Call) -> Call | None:
+    def wait_for_join(self, member: Member, call: Call[JoinGroupResponse]) -> Call[JoinGroupResponse] | None:
         """Let `call` wait for the join; returns the call that it replaces."""
         before, member.joining = member.joining, call
         self.joining_count += before is None
         return before
 
-    def end_join(self, member: Member) -> Call | None:
+    def end_join(self, member: Member) -> Call[JoinGroupResponse] | None:
         """End the wait for the join; returns the call that waited."""
         before, member.joining = member.joining, None
         self.joining_count -= before is not None

@@ -23,15 +23,15 @@ from wire.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatResponse,
 )
 from wire.messages.join_group import JoinGroupResponse
-from wire.messages.sync_group import SyncGroupRequest
+from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
 class ConsumerRequests:
     def __init__(self, context: GroupContext) -> None:
         self._context = context
 
-    def heartbeat(self, call: Call, beat: Heartbeat, now: Now) -> None:
-        """Answer with a ConsumerGroupHeartbeatResponse, once the log has committed what it reveals."""
+    def heartbeat(self, call: Call[ConsumerGroupHeartbeatResponse], beat: Heartbeat, now: Now) -> None:
+        """Answer once the log has committed what the answer reveals."""
         request, answer = beat.request, partial(self._context.effects.answer, call)
         try:
             heartbeats.check_request(request, self._context.settings)
@@ -84,7 +84,7 @@ class ConsumerRequests:
 
     # ---- classic members
 
-    def join(self, call: Call, group: ConsumerGroup, joining: Joining, now: Now) -> None:
+    def join(self, call: Call[JoinGroupResponse], group: ConsumerGroup, joining: Joining, now: Now) -> None:
         answer, member_id = partial(self._context.effects.answer, call), joining.request.member_id
         if group.members:
             classic_members.join(group, joining, answer, now)
@@ -97,7 +97,7 @@ class ConsumerRequests:
             lambda code: answer(JoinGroupResponse(error_code=code)) if code else classic.join(call, joining, now)
         )
 
-    def sync(self, call: Call, group: ConsumerGroup, request: SyncGroupRequest, now: Now) -> None:
+    def sync(self, call: Call[SyncGroupResponse], group: ConsumerGroup, request: SyncGroupRequest, now: Now) -> None:
         classic_members.sync(group, request, partial(self._context.effects.answer, call), now)
         self.convert_if_classic(group, now)
 

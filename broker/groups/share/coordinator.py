@@ -1,8 +1,8 @@
 """The share groups of one coordinator: heartbeats of members, reads and writes of leaders, resets and deletions.
 
-Pure; a part of `GroupCoordinator`. Each method answers its call when the log has committed all that the answer reveals,
-or with a `RefusedError` or an `ErrorCode`. Invariant (Q1, Q3): a state is written only by the last leader that has
-opened it, in the order of that leader's writes, and not at all after a reset.
+Pure; a part of `GroupCoordinator`. A method that changes a group returns its result, or raises RefusedError before it
+has changed anything. The driver runs such a method through `answer_when_committed`. Invariant (Q1, Q3): a state is
+written only by the last leader that has opened it, in the order of that leader's writes, and not at all after a reset.
 
 An epoch is at least the `position`, which is the end of the coordinator's log. So it never repeats, also not in a group
 that is deleted and made again.
@@ -10,8 +10,7 @@ that is deleted and made again.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import wraps
-from typing import Concatenate, Final, NamedTuple, ParamSpec
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 from uuid import UUID
 
 from msgspec import structs
@@ -39,7 +38,9 @@ WAITING_INTERVAL_MS: Final = 500
 """That of a member without partitions, or with some whose leader has not chosen yet."""
 NAME_SHOWN_MAX: Final = 249
 
-Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+ShareAnswer: TypeAlias = Result | RefusedError | ErrorCode
+"""An ErrorCode means that the write is not committed, so its outcome is unknown."""
 
 
 class Heartbeat(NamedTuple):
@@ -48,25 +49,8 @@ class Heartbeat(NamedTuple):
     client_host: str
 
 
-def _answered(
-    method: "Callable[Concatenate[ShareCoordinator, Arguments], object]",
-) -> "Callable[Concatenate[ShareCoordinator, Call, Arguments], None]":
-    """Answer a call with the method's result once the log has committed it; it refuses before it changes anything."""
-
-    @wraps(method)
-    def answer(self: "ShareCoordinator", call: Call, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> None:
-        effects = self.context.effects
-        try:
-            result = method(self, *args, **kwargs)
-        except RefusedError as refused:
-            result = refused
-        self.context.journal.when_committed(lambda code: effects.answer(call, code or (result,)))
-
-    return answer
-
-
 class ShareCoordinator:
-    """An answer is an error code, or a tuple with the result or the refusal."""
+    """The share groups whose records lie in one partition of the offsets topic."""
 
     def __init__(self, context: GroupContext) -> None:
         self.context = context
@@ -77,6 +61,18 @@ class ShareCoordinator:
 
     def on_loaded(self) -> None:
         self.groups = {name: group for name, group in self.context.groups.items() if isinstance(group, ShareGroup)}
+
+    def answer_when_committed(
+        self, call: Call[ShareAnswer[Result]], change: Callable[["ShareCoordinator", Now], Result], now: Now
+    ) -> None:
+        """Run `change`, and answer with its result or refusal when the log has committed all that this reveals."""
+        result: ShareAnswer[Result]
+        try:
+            result = change(self, now)
+        except RefusedError as refused:
+            result = refused
+        effects = self.context.effects
+        self.context.journal.when_committed(lambda code: effects.answer(call, code or result))
 
     def _find(self, group_id: str) -> ShareGroup | None:
         """The share group; raises RefusedError if the id is that of another kind of group."""
@@ -108,7 +104,6 @@ class ShareCoordinator:
 
     # ---- members
 
-    @_answered
     def heartbeat(self, heartbeat: Heartbeat, now: Now) -> ShareGroupHeartbeatResponse:
         request = heartbeat.request
         _check_heartbeat(request, self.context.settings.member_metadata_bytes_max)
@@ -179,7 +174,6 @@ class ShareCoordinator:
 
     # ---- HTTP workers
 
-    @_answered
     def enlist(self, group_id: str, topic_ids: Iterable[UUID], presets: Presets | None, now: Now) -> Presets | None:
         """See `EnlistWorkers`."""
         group, topics = self._find(group_id), self.context.image().topics
@@ -197,7 +191,6 @@ class ShareCoordinator:
 
     # ---- leaders
 
-    @_answered
     def open(self, group_id: str, partition: SharedPartition, leader: tuple[UUID, int], position: int) -> Opened:
         """See `OpenShare`; `leader`: the quorum id and the leader epoch."""
         group, (quorum_id, leader_epoch) = self.require(group_id), leader
@@ -215,7 +208,6 @@ class ShareCoordinator:
         group.put_state(partition, state)
         return Opened(state, group.presets)
 
-    @_answered
     def save(self, group_id: str, shares: Sequence[SavedShare], now: Now) -> list[bool]:
         """See `SaveShares`."""
         group, outcomes = self.groups.get(group_id), []
@@ -245,7 +237,6 @@ class ShareCoordinator:
             )
             raise RefusedError(ErrorCode.NON_EMPTY_GROUP, reason)
 
-    @_answered
     def reset(
         self,
         group_id: str,
@@ -273,7 +264,6 @@ class ShareCoordinator:
             kept = {"topic_name": old.topic_name, "quorum_id": old.quorum_id, "leader_epoch": old.leader_epoch}
             group.put_state(partition, structs.replace(state, epoch=epoch, reset_epoch=epoch, **kept))
 
-    @_answered
     def delete_topics(self, group_id: str, topic_ids: Iterable[UUID], now: Now) -> None:
         """Let the group forget topics."""
         self.check_unused(group_id, now)
@@ -281,7 +271,6 @@ class ShareCoordinator:
         for topic_id in topic_ids:
             group.remove_topic(topic_id)
 
-    @_answered
     def delete(self, group_id: str, now: Now) -> None:
         self.check_unused(group_id, now)
         group = self.require(group_id)

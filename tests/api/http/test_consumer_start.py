@@ -2,6 +2,7 @@
 
 import pytest
 
+from broker.coordination.effects import Call
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
 from tests.api.http.instance_client import Client
@@ -43,7 +44,7 @@ async def test_an_offset_that_moves_during_the_confirmation_is_read_again(consum
 
     async def move_first(shard):
         commit = OffsetsToCommit("g", "", None, -1, {TopicPartition("t", 0): CommittedOffset(2)})
-        shard.ask("g", lambda core, call, now: core.offsets.commit(call, commit, now))
+        shard.ask("g", call := Call(), lambda core, now: core.offsets.commit(call, commit, now))
         monkeypatch.setattr(GroupShard, "confirm_leadership", confirm)
         return await confirm(shard)
 

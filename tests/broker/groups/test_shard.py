@@ -9,6 +9,7 @@ import pytest
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.configuration.part_settings import GroupSettings
+from broker.coordination.effects import Call
 from broker.groups.classic.member import Joining
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record
@@ -87,13 +88,13 @@ class Driven:
 
     def commit(self, offset: int, *, group_id: str = "g"):
         asked = OffsetsToCommit(group_id, "", None, -1, {T0: CommittedOffset(offset)})
-        return self.shard.ask(group_id, lambda core, call, now: core.offsets.commit(call, asked, now))
+        return self.shard.ask(group_id, call := Call(), lambda core, now: core.offsets.commit(call, asked, now))
 
     def join(self, session_timeout_ms: int = 10_000):
         protocols = [JoinGroupRequestProtocol("range", b"")]
         request = JoinGroupRequest("g", session_timeout_ms, 10_000, "", None, "consumer", protocols)
         joining = Joining(request, "c", "/h", f"c-{next(self._ids)}", requires_member_id=False)
-        return self.shard.ask("g", lambda core, call, now: core.join(call, joining, now))
+        return self.shard.ask("g", call := Call(), lambda core, now: core.join(call, joining, now))
 
     @property
     def offset(self) -> int | None:
@@ -203,7 +204,7 @@ async def test_records_of_other_types_are_skipped():
 async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_batches_at_once(driven):
     offsets = {TopicPartition("t", partition): CommittedOffset(1, metadata="x" * 4000) for partition in range(400)}
     asked = OffsetsToCommit("g", "", None, -1, offsets)
-    answer = driven.shard.ask("g", lambda core, call, now: core.offsets.commit(call, asked, now))
+    answer = driven.shard.ask("g", call := Call(), lambda core, now: core.offsets.commit(call, asked, now))
     (buffer,) = driven.log.batches
     assert 4 == len(list(iterate_batches(buffer)))
     driven.log.commit()
