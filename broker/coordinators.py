@@ -11,11 +11,11 @@ from broker.groups.host import GroupHost
 from broker.node_context import NodeContext
 from broker.schemas.host import RegistryHost
 from broker.shares.service import Shares
-from broker.transactions.directory import TransactionDirectory
 from broker.transactions.hanging import HangingWatch
 from broker.transactions.host import TransactionHost
 from broker.transactions.orphans import Orphans
 from broker.transactions.participant import Participant
+from broker.transactions.search import TransactionSearch
 
 
 class Coordinators:
@@ -30,9 +30,9 @@ class Coordinators:
         self.shares = Shares(node, self.groups, self.calls)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(node, self.transactions, self.groups, self.calls)
-        self.directory = TransactionDirectory(node, self.transactions, self.calls, authorizer)
-        self.hanging_watch = HangingWatch(node, self.directory, self.calls)
-        self._orphans = Orphans(node, self.directory, self.participant, self.calls, self.hanging_watch)
+        self.transaction_search = TransactionSearch(node, self.transactions, self.calls, authorizer)
+        self.hanging_watch = HangingWatch(node, self.transaction_search, self.calls)
+        self._orphans = Orphans(node, self.transaction_search, self.participant, self.calls, self.hanging_watch)
         self.schema_host = RegistryHost(node, self.calls)
         self.schemas = self.schema_host.client
 

@@ -205,7 +205,11 @@ class Node:
         self.coordinators = parts = Coordinators(self, self.authorizer)
         self.groups, self.transactions, self.schemas = parts.groups, parts.transactions, parts.schemas
         self.producer_ids, self.participant, self.shares = parts.producer_ids, parts.participant, parts.shares
-        self.transaction_directory, self.hanging_watch, self.calls = parts.directory, parts.hanging_watch, parts.calls
+        self.transaction_search, self.hanging_watch, self.calls = (
+            parts.transaction_search,
+            parts.hanging_watch,
+            parts.calls,
+        )
 
     @property
     def image(self) -> Image:

@@ -43,7 +43,7 @@ class RegistryError(Exception):
         self.message = message
 
 
-class MisfitError(Exception):
+class MismatchError(Exception):
     """A payload does not fit its schema. `place` is a path of field names and indexes, innermost first."""
 
     def __init__(self, reason: str, *place: str | int) -> None:

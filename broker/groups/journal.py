@@ -15,15 +15,15 @@ from broker.groups.group import Deadline
 from wire.errors import ErrorCode
 
 Undo = Callable[[Now], None]
-Outcome = Callable[[ErrorCode], None]
+OnOutcome = Callable[[ErrorCode], None]
 
 
 @dataclass(eq=False, slots=True)
 class _Entry:
     records: list[LogRecord]
     undos: list[Undo] = field(default_factory=list)
-    on_append: list[Outcome] = field(default_factory=list)
-    on_commit: list[Outcome] = field(default_factory=list)
+    on_append: list[OnOutcome] = field(default_factory=list)
+    on_commit: list[OnOutcome] = field(default_factory=list)
     failure: ErrorCode = ErrorCode.NONE
     """Set once the write is overdue."""
 
@@ -58,12 +58,12 @@ class Journal:
         if self._repairs:
             self.write(())
 
-    def when_appended(self, on_outcome: Outcome) -> None:
+    def when_appended(self, on_outcome: OnOutcome) -> None:
         """Call with NONE when the write of this call can no longer be undone, or with the reason after it was."""
         assert self._open is not None
         self._open.on_append.append(on_outcome)
 
-    def when_committed(self, on_outcome: Outcome) -> None:
+    def when_committed(self, on_outcome: OnOutcome) -> None:
         """Call once: with NONE when all writes so far are committed, else with the error code for the client."""
         entry = self._open or self._last
         if entry is None or entry.failure:
@@ -98,7 +98,7 @@ class Journal:
         return entry
 
 
-def _call_once(waiting: list[Outcome], code: ErrorCode) -> None:
+def _call_once(waiting: list[OnOutcome], code: ErrorCode) -> None:
     called = waiting.copy()
     waiting.clear()
     for on_outcome in called:

@@ -89,7 +89,7 @@ async def transactional_ids(context: RemoteContext, ends: Mapping[Key, Partition
     producer_ids = {end.open_producer_id for end in ends.values() if end.open_producer_id is not None}
     if not producer_ids:
         return {}
-    findings = await context.coordinators.directory.unfinished_of(producer_ids)
+    findings = await context.coordinators.transaction_search.unfinished_of(producer_ids)
     return {transaction.producer.producer_id: transaction.transactional_id for transaction, _ in findings.entries}
 
 

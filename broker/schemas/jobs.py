@@ -40,11 +40,11 @@ class Compare(Job[list[list[str]]], frozen=True):
 Conversion: TypeAlias = Literal["encode", "decode", "validate"]
 
 
-class Misfit(Struct, frozen=True, array_like=True):
+class Mismatch(Struct, frozen=True, array_like=True):
     reason: str
 
 
-class Convert(Job[list[bytes | Misfit]], frozen=True):
+class Convert(Job[list[bytes | Mismatch]], frozen=True):
     """The result has the converted bytes of each of the first items, or why it does not fit."""
 
     conversion: Conversion
@@ -53,7 +53,7 @@ class Convert(Job[list[bytes | Misfit]], frozen=True):
     is_v2: bool = False
 
 
-class Outcome(Struct, frozen=True, array_like=True):
+class JobAnswer(Struct, frozen=True, array_like=True):
     result: Raw
     code: int = 0
     """Of a refusal; -1 if the machine lacks something, so that another attempt may succeed."""

@@ -28,10 +28,10 @@ from broker.schemas.jobs import (
     AnyJob,
     Compare,
     Convert,
-    Misfit,
-    Outcome,
+    JobAnswer,
+    Mismatch,
 )
-from schemas.errors import Code, MisfitError, RegistryError, invalid_schema, shorten
+from schemas.errors import Code, MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema
 from schemas.model import Definition
 
@@ -88,7 +88,7 @@ def _schemas() -> ParsedSchemas:
     return ParsedSchemas()
 
 
-def work_on(job: AnyJob) -> Outcome:
+def work_on(job: AnyJob) -> JobAnswer:
     try:
         match job:
             case Analyse():
@@ -97,15 +97,15 @@ def work_on(job: AnyJob) -> Outcome:
             case Compare():
                 result = list(_compare(job))
             case Convert():
-                result = [Misfit(one) if isinstance(one, str) else one for one in _convert(job)]
-        return Outcome(Raw(msgspec.msgpack.encode(result)))
+                result = [Mismatch(one) if isinstance(one, str) else one for one in _convert(job)]
+        return JobAnswer(Raw(msgspec.msgpack.encode(result)))
     except RegistryError as error:
         code, message = int(error.code), error.message
     except OSError as error:
         code, message = -1, f"a schema cannot be compiled on this node: {error}"
     except Exception as error:  # noqa: BLE001 - the libraries fail in many ways on a client's input
         code, message = int(Code.INVALID_SCHEMA), invalid_schema(_reason(error)).message
-    return Outcome(Raw(msgspec.msgpack.encode(None)), code, _printable(message))
+    return JobAnswer(Raw(msgspec.msgpack.encode(None)), code, _printable(message))
 
 
 def _compare(job: Compare) -> Iterator[list[str]]:
@@ -151,7 +151,7 @@ def _reason(error: Exception) -> str:
         return "it is nested too deeply"
     if isinstance(error, MemoryError):
         return "it takes too much memory"
-    return str(error) if isinstance(error, MisfitError | RegistryError) else shorten(str(error) or repr(error), 400)
+    return str(error) if isinstance(error, MismatchError | RegistryError) else shorten(str(error) or repr(error), 400)
 
 
 def _printable(text: str) -> str:

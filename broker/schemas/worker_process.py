@@ -12,7 +12,7 @@ from typing import Any, Final, get_args
 from msgspec import msgpack
 
 from broker.event_log import logger
-from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, Outcome, Result
+from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, JobAnswer, Result
 from kraft.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition
@@ -88,7 +88,7 @@ class WorkerProcess:
             size_bytes += sum(map(len, results[-len(converted) :]))
         return results
 
-    async def _exchange(self, job: Job[Any]) -> Outcome:
+    async def _exchange(self, job: Job[Any]) -> JobAnswer:
         if self._idle is not None:
             self._idle.cancel()
         data = msgpack.encode(job)
@@ -99,7 +99,7 @@ class WorkerProcess:
                 assert process.stdout is not None
                 process.stdin.write(len(data).to_bytes(LENGTH_BYTES) + data)
                 length = int.from_bytes(await process.stdout.readexactly(LENGTH_BYTES))
-                return msgpack.decode(await process.stdout.readexactly(length), type=Outcome)
+                return msgpack.decode(await process.stdout.readexactly(length), type=JobAnswer)
         except (OSError, EOFError) as error:
             status = await self._end(kills=not isinstance(error, EOFError))
             logger().warning("schema worker ended", worker=self._name, status=status, job=type(job).__name__)

@@ -54,7 +54,7 @@ class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
 # ---- from the coordinator to leaders
 
 
-class Progress(Struct, frozen=True, array_like=True, kw_only=True):
+class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """How far a share group is in one partition."""
 
     start_offset: int
@@ -82,7 +82,7 @@ class InspectedShare(NamedTuple):
     presets: Presets | None
 
 
-class InspectShares(BrokerCall[list[Progress | None]], frozen=True):
+class InspectShares(BrokerCall[list[ShareProgress | None]], frozen=True):
     """Open these states, so that their locks end and their dead letters are copied also without a worker.
 
     None stands for a state that is not open in time.

@@ -24,8 +24,8 @@ from broker.shares.calls import (
     GiveBackJobs,
     InspectedShare,
     InspectShares,
-    Progress,
     SettleJobs,
+    ShareProgress,
     Unsettled,
 )
 from broker.shares.context import ShareContext
@@ -201,7 +201,7 @@ class ShareLeader:
 
     # ---- coordinators
 
-    async def inspect(self, call: InspectShares) -> list[Progress | None]:
+    async def inspect(self, call: InspectShares) -> list[ShareProgress | None]:
         pace = Pace()
         queues = await pace.collect(map(self._inspected_queue, call.shares))
         await _wait_until_open([queue for queue in queues if queue is not None])

@@ -16,11 +16,11 @@ from broker.groups.share.settings import Presets, ShareSettings, settings_of, va
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
 from broker.replication.replica import Replica
 from broker.shares.budget import Budget
-from broker.shares.calls import OpenShare, Progress
+from broker.shares.calls import OpenShare, ShareProgress
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import Letter, Origin, letter_of, send_letters
+from broker.shares.job_finder import READS_MAX, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
-from broker.shares.jobs import READS_MAX, Acquired, Jobs
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from kraft.background.backoff import Backoff
@@ -74,7 +74,7 @@ class Queue:
         self._log = JobLog(replica, kept)
         self.settings = self._settings()
         self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
-        self._jobs = Jobs(self.core, replica, self._log)
+        self._finder = JobFinder(self.core, replica, self._log)
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER_MS
         self._wake: asyncio.Handle | None = None
@@ -119,7 +119,7 @@ class Queue:
         core.truncate(replica.log.log_end_offset if end_offset < 0 else end_offset)
         if not state.sequence:  # where the group begins, no record has expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
-        self.core, self._jobs = core, Jobs(core, replica, self._log)
+        self.core, self._finder = core, JobFinder(core, replica, self._log)
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
         if state.log_epoch < 0 or core.next_offset != state.next_offset:
@@ -222,22 +222,22 @@ class Queue:
         self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
 
     def _store_if_changed(self) -> None:
-        if self._jobs.has_changed:
-            self._jobs.has_changed = False
+        if self._finder.has_changed:
+            self._finder.has_changed = False
             self.changed()
 
     # ---- giving records out
 
     def has_work(self) -> bool:
         """Whether `acquire` is worth a call. Nothing is given out while no state can be stored."""
-        return self.is_open and self._failure is None and not self._is_paused and self._jobs.has_work()
+        return self.is_open and self._failure is None and not self._is_paused and self._finder.has_work()
 
     def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
         """Lock records. Wait until `sequence` is stored, and then call `deliver` or `give_back`."""
         if not self.has_work():
             return None
-        acquired = self._jobs.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
-        if self._jobs.failure is not None:
+        acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
+        if self._finder.failure is not None:
             self._is_paused = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         self._store_if_changed()
@@ -371,12 +371,12 @@ class Queue:
             for offset in letters:
                 self.core.finish_dead_letters(offset, offset + 1)
             self.changed()
-        elif self._jobs.failure is not None:
-            raise self._jobs.failure
+        elif self._finder.failure is not None:
+            raise self._finder.failure
 
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
         """The copies of the first records, by offset."""
-        jobs, wall_ms, copies_record = self._jobs, self._clock.wall_ms(), self.settings.copies_record
+        jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self.settings.copies_record
         jobs.failure, reads_max = None, self._log.read_count + READS_MAX
         jobs.count_lost(wall_ms)
         letters: dict[int, Letter] = {}
@@ -397,16 +397,16 @@ class Queue:
 
     # ---- for operators
 
-    def progress(self) -> Progress:
+    def progress(self) -> ShareProgress:
         """How far the group is, after finishing the offsets that have left the log or never had a job."""
-        core, jobs = self.core, self._jobs
+        core, jobs = self.core, self._finder
         jobs.pass_gaps(self._clock.wall_ms())
         self._store_if_changed()
         end_offset = max(self.replica.high_watermark, core.next_offset)
         oldest_ms = jobs.oldest_timestamp_ms()
         if not core.unfinished_count and core.next_offset >= end_offset:
             self._log.forget()
-        return Progress(
+        return ShareProgress(
             start_offset=core.start_offset,
             end_offset=end_offset,
             lag=core.unfinished_count + end_offset - core.next_offset,

@@ -12,7 +12,7 @@ from metadata.delta import Delta
 from metadata.image import Image
 
 if TYPE_CHECKING:
-    from broker.shares.directory import ShareDirectory
+    from broker.shares.coordinator_driver import ShareCoordinatorDriver
     from broker.shares.leader import ShareLeader
 
 
@@ -22,12 +22,12 @@ class Shares:
     def __init__(self, node: NodeContext, groups: GroupHost, broker_calls: BrokerCalls) -> None:
         self.context = ShareContext(node, groups, broker_calls)
         self.running_leader: ShareLeader | None = None
-        self.running_directory: ShareDirectory | None = None
-        groups.on_share_groups_loaded = self._start_directory
+        self.running_coordinator: ShareCoordinatorDriver | None = None
+        groups.on_share_groups_loaded = self._start_coordinator
         serve = broker_calls.incoming.serve
-        serve(calls.OpenShare, lambda call: self.directory.open(call))  # noqa: PLW0108 - the part starts at the call
-        serve(calls.SaveShares, lambda call: self.directory.save(call))  # noqa: PLW0108 - as above
-        serve(calls.EnlistWorkers, lambda call: self.directory.enlist(call))  # noqa: PLW0108 - as above
+        serve(calls.OpenShare, lambda call: self.coordinator.open(call))  # noqa: PLW0108 - the part starts at the call
+        serve(calls.SaveShares, lambda call: self.coordinator.save(call))  # noqa: PLW0108 - as above
+        serve(calls.EnlistWorkers, lambda call: self.coordinator.enlist(call))  # noqa: PLW0108 - as above
         serve(calls.InspectShares, lambda call: self.leader.inspect(call))  # noqa: PLW0108 - as above
         serve(calls.DropShares, lambda call: self.leader.drop(call))  # noqa: PLW0108 - as above
         serve = broker_calls.records.incoming.serve
@@ -47,16 +47,16 @@ class Shares:
         return self.running_leader
 
     @property
-    def directory(self) -> "ShareDirectory":
+    def coordinator(self) -> "ShareCoordinatorDriver":
         """The share groups that this broker coordinates."""
-        return self.running_directory or self._start_directory()
+        return self.running_coordinator or self._start_coordinator()
 
-    def _start_directory(self) -> "ShareDirectory":
-        if self.running_directory is None:
-            from broker.shares.directory import ShareDirectory  # noqa: PLC0415 - as above
+    def _start_coordinator(self) -> "ShareCoordinatorDriver":
+        if self.running_coordinator is None:
+            from broker.shares.coordinator_driver import ShareCoordinatorDriver  # noqa: PLC0415 - as above
 
-            self.running_directory = ShareDirectory(self.context)
-        return self.running_directory
+            self.running_coordinator = ShareCoordinatorDriver(self.context)
+        return self.running_coordinator
 
     @property
     def troubles(self) -> tuple[QueueTrouble, ...]:

@@ -16,8 +16,8 @@ from broker.calls.messages import BrokerCall
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
-from broker.transactions.directory import TransactionDirectory, call_briefly
 from broker.transactions.host import TRANSACTIONS_TOPIC
+from broker.transactions.search import TransactionSearch, call_briefly
 from broker.transactions.transaction import State
 from logstore.log_answers import OpenTransaction
 from metadata.broker_reports import HangingCause, HangingTransactions, sum_hanging
@@ -78,13 +78,13 @@ class HangingWatch:
     def __init__(
         self,
         node: NodeContext,
-        directory: TransactionDirectory,
+        search: TransactionSearch,
         calls: BrokerCalls,
     ) -> None:
         self.summary: tuple[HangingTransactions, ...] = ()
         """The hanging transactions of the last check, summed by cause."""
         self._node = node
-        self._directory = directory
+        self._search = search
         self._calls = calls
         self._hanging: list[Hanging] = []
         self._since_ms: dict[_Suspect, float] = {}
@@ -132,7 +132,7 @@ class HangingWatch:
                 await asyncio.sleep(0)
         if not old:
             return []
-        found = await self._directory.unfinished_of([one.producer_id for _, one in old])
+        found = await self._search.unfinished_of([one.producer_id for _, one in old])
         owners = found.owners()
         return [
             _Suspect(
@@ -151,8 +151,8 @@ class HangingWatch:
 
     async def _at_coordinators(self) -> list[_Suspect]:
         suspects = []
-        for shard in self._directory.shards():
-            for one in self._directory.unfinished_in(shard):
+        for shard in self._search.shards():
+            for one in self._search.unfinished_in(shard):
                 is_ongoing = one.state is State.ONGOING
                 hanging = Hanging(
                     cause=HangingCause.OVERDUE if is_ongoing else HangingCause.UNFINISHED,

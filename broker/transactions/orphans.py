@@ -15,10 +15,10 @@ from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.transactions.calls import MarkedPartition, WriteMarkers
-from broker.transactions.directory import TransactionDirectory
 from broker.transactions.hanging import HangingWatch
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.participant import Participant
+from broker.transactions.search import TransactionSearch
 from broker.transactions.transaction import State
 from logstore.log_answers import OpenTransaction
 from metadata.requests import AlterAclsRequest
@@ -44,13 +44,13 @@ class Orphans:
     def __init__(
         self,
         node: NodeContext,
-        directory: TransactionDirectory,
+        search: TransactionSearch,
         participant: Participant,
         calls: BrokerCalls,
         watch: HangingWatch,
     ) -> None:
         self._node = node
-        self._directory = directory
+        self._search = search
         self._participant = participant
         self._watch = watch
         calls.incoming.serve(AbortOrphan, self._abort)
@@ -95,7 +95,7 @@ class Orphans:
             await self._node.admin(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
         except (RefusedError, OutcomeUnknownError):
             raise _in_doubt_error("the metadata quorum does not confirm the coordinators") from None
-        found = await self._directory.unfinished_of([asked.producer_id])
+        found = await self._search.unfinished_of([asked.producer_id])
         owner = found.owners().get((asked.topic_id, asked.partition, asked.producer_id))
         if owner is not None:
             advice = (

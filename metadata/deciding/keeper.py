@@ -44,7 +44,7 @@ class Keeper:
     """The decisions of one controller; `now_ms` is monotonic time."""
 
     def __init__(self) -> None:
-        self._misfits: dict[Copy, int] = {}
+        self._oversized_copies: dict[Copy, int] = {}
         self._since_ms: dict[int, tuple[bool, int]] = {}
         """For each node: whether it is down, and since when it is so."""
         self._planned_for: tuple[object, ...] = ()
@@ -69,7 +69,7 @@ class Keeper:
         lost |= {broker.broker_id for broker in image.brokers.values() if broker.mark == "lost"}
         crowded = {broker_id for broker_id, used in disk_percents.items() if used > settings.disk_percent_max}
         nearly_full = {one for one, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100}
-        self._note_misfits(image, nearly_full | set(context.full_brokers))
+        self._note_oversized_copies(image, nearly_full | set(context.full_brokers))
         plan = self._replica_plan(context, settings.replica_moves, lost, crowded | set(context.full_brokers))
         notes = [*plan.notes, *_waiting_notes(settings, {one: ms for one, ms in down_ms.items() if one not in lost})]
         if not settings.wanted_voters:
@@ -95,23 +95,33 @@ class Keeper:
             was_down, since_ms = before.get(node_id, (is_down, now_ms))
             self._since_ms[node_id] = is_down, since_ms if was_down == is_down else now_ms
 
-    def _note_misfits(self, image: Image, nearly_full: Collection[int]) -> None:
+    def _note_oversized_copies(self, image: Image, nearly_full: Collection[int]) -> None:
         """Remember the copies that go to these brokers, until the broker restarts, perhaps with a larger disk."""
-        self._misfits = {
+        self._oversized_copies = {
             copy: epoch
-            for copy, epoch in self._misfits.items()
+            for copy, epoch in self._oversized_copies.items()
             if (broker := image.brokers.get(copy[-1])) is not None and broker.epoch == epoch
         }
         for topic in image.topics.values() if nearly_full else ():
             for index in topic.automatic_moves or ():
                 for broker_id in set(topic.partitions[index].adding_replicas).intersection(nearly_full):
-                    self._misfits[topic.topic_id, index, broker_id] = image.brokers[broker_id].epoch
+                    self._oversized_copies[topic.topic_id, index, broker_id] = image.brokers[broker_id].epoch
 
     def _replica_plan(self, context: DecisionContext, mode: str, lost: set[int], crowded: set[int]) -> ReplicaPlan:
-        image, misfits = context.image, set(self._misfits)
-        facts = (image.applied_index, context.usable_brokers, context.growing_factor, mode, lost, crowded, misfits)
+        image, oversized_copies = context.image, set(self._oversized_copies)
+        facts = (
+            image.applied_index,
+            context.usable_brokers,
+            context.growing_factor,
+            mode,
+            lost,
+            crowded,
+            oversized_copies,
+        )
         if facts != self._planned_for:
-            self._plan = plan_replicas(context, mode=mode, lost=lost, crowded=crowded, misfits=misfits)
+            self._plan = plan_replicas(
+                context, mode=mode, lost=lost, crowded=crowded, oversized_copies=oversized_copies
+            )
             self._planned_for = facts
         return self._plan
 

@@ -65,11 +65,16 @@ class _Place(NamedTuple):
 
 
 def plan_replicas(
-    context: DecisionContext, *, mode: str, lost: Collection[int], crowded: Collection[int], misfits: Collection[Copy]
+    context: DecisionContext,
+    *,
+    mode: str,
+    lost: Collection[int],
+    crowded: Collection[int],
+    oversized_copies: Collection[Copy],
 ) -> ReplicaPlan:
     """What to do now. `mode`: `auto.replica.moves`. `crowded`: brokers whose disks are too full for more replicas.
 
-    `misfits`: copies that have nearly filled a disk; they are cancelled, and not tried again.
+    `oversized_copies`: copies that have nearly filled a disk; they are cancelled, and not tried again.
     """
     image = context.image
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
@@ -77,7 +82,7 @@ def plan_replicas(
     may_grow = context.growing_factor > 1
     if not (lost or has_new or any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())):
         return minimum
-    moves = _Planner(context, mode, lost, crowded, misfits).plan()
+    moves = _Planner(context, mode, lost, crowded, oversized_copies).plan()
     return ReplicaPlan([*minimum.commands, *moves.commands], [*moves.notes, *minimum.notes])
 
 
@@ -104,7 +109,7 @@ class _Planner:
     mode: str
     lost: Collection[int]
     crowded: Collection[int]
-    misfits: Collection[Copy]
+    oversized_copies: Collection[Copy]
     places: list[_Place] = field(default_factory=list)
     load: Counter[int] = field(default_factory=Counter)
     copies: Counter[int] = field(default_factory=Counter)
@@ -154,7 +159,7 @@ class _Planner:
         return _cause_of(place) == "repair" and is_back
 
     def _fits(self, place: _Place, broker_id: int) -> bool:
-        return (place.topic.topic_id, place.number, broker_id) not in self.misfits
+        return (place.topic.topic_id, place.number, broker_id) not in self.oversized_copies
 
     @property
     def _receivers(self) -> list[int]:
@@ -195,7 +200,7 @@ class _Planner:
         self._note_waiting(leaderless, trouble, "no leader to copy from")
         crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
         advice = f"the disks of brokers {crowded} are above {DISK_PERCENT_MAX}" if crowded else "add a node"
-        if self.misfits and not crowded:
+        if self.oversized_copies and not crowded:
             advice = "a copy has nearly filled a disk, and was cancelled: add a node with a larger one"
         self._note_waiting(homeless, trouble, f"no other broker can take one; {advice}")
         self._note_waiting(placeable, trouble, f"a broker copies {COPIES_MAX} at a time")

@@ -5,7 +5,7 @@ import re
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
-from schemas.errors import MisfitError
+from schemas.errors import MismatchError
 from schemas.formats.avro_types import AvroType
 from schemas.formats.parsed import WrittenNumber, quote
 
@@ -55,7 +55,7 @@ def _time_text(form: str, digits: int, value: int) -> str | None:
 
 
 def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
-    """The value to store; None if `value` is not of a logical type's form. Raises MisfitError."""
+    """The value to store; None if `value` is not of a logical type's form. Raises MismatchError."""
     if (scale := _scale_of(kind)) is not None and type(value) in (str, int, WrittenNumber):
         return _unscaled(kind, str(value), scale)
     form, digits = _time_form(kind)
@@ -66,9 +66,9 @@ def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
     try:
         seconds = _seconds(form, _FRACTION.sub("", value))
     except (ValueError, OverflowError):
-        raise MisfitError(f"must be a number or like {_EXAMPLES[form]}, not {quote(value)}") from None
+        raise MismatchError(f"must be a number or like {_EXAMPLES[form]}, not {quote(value)}") from None
     if len(fraction) > digits:
-        raise MisfitError(f"has more than {digits} digits of a second: {quote(value)}")
+        raise MismatchError(f"has more than {digits} digits of a second: {quote(value)}")
     return seconds // 86_400 if form == "date" else seconds * 10**digits + int(fraction.ljust(digits, "0"))
 
 
@@ -96,7 +96,7 @@ def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
         numerator, denominator = number.as_integer_ratio()
         unscaled, rest = divmod(numerator * 10**scale, denominator)
     if rest or abs(unscaled) >= 10**precision:
-        raise MisfitError(
+        raise MismatchError(
             f"must be a number with {precision} digits at most, {scale} after the point, not {quote(text)}"
         )
     length = (unscaled if unscaled >= 0 else ~unscaled).bit_length() // 8 + 1

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import fastavro
 
-from schemas.errors import MisfitError, shorten
+from schemas.errors import MismatchError, shorten
 from schemas.formats.avro_types import AvroType
 
 EMPTY_VALUES_MAX: Final = 100_000
@@ -40,7 +40,7 @@ class _EmptyValues:
     def count(cls, value: Any, *_: Any) -> Any:
         cls.left -= 1
         if cls.left < 0:
-            raise MisfitError(f"it has more than {EMPTY_VALUES_MAX:,} values that take no bytes")
+            raise MismatchError(f"it has more than {EMPTY_VALUES_MAX:,} values that take no bytes")
         return value
 
 
@@ -85,16 +85,16 @@ class AvroPayloads:
         return payload.getvalue()
 
     def read(self, payload: bytes) -> Any:
-        """Raises MisfitError."""
+        """Raises MismatchError."""
         source, _EmptyValues.left = BytesIO(payload), EMPTY_VALUES_MAX + 10 * len(payload)
         try:
             found: Any = fastavro.schemaless_reader(source, self._schema)
         except EOFError:
-            raise MisfitError("the payload ends before the schema does") from None
+            raise MismatchError("the payload ends before the schema does") from None
         except (ValueError, IndexError, OverflowError) as error:
-            raise MisfitError(f"byte {source.tell()} of the payload does not fit: {shorten(str(error))}") from None
+            raise MismatchError(f"byte {source.tell()} of the payload does not fit: {shorten(str(error))}") from None
         if (left := len(payload) - source.tell()) > 0:
-            raise MisfitError(f"{left} bytes of the payload are left after the end of the schema")
+            raise MismatchError(f"{left} bytes of the payload are left after the end of the schema")
         return found["value"]
 
 

@@ -12,7 +12,7 @@ import struct
 import sys
 from typing import Any, Final
 
-from schemas.errors import MisfitError
+from schemas.errors import MismatchError
 from schemas.formats.avro_logical_types import from_logical, to_logical
 from schemas.formats.avro_types import AvroType
 from schemas.formats.parsed import quote
@@ -32,7 +32,7 @@ _WANTED: Final = {
 
 
 def to_json(kind: AvroType, value: Any, *, is_v2: bool) -> Any:  # noqa: C901, PLR0911 - a line for each kind of type
-    """Convert what was read; raises MisfitError."""
+    """Convert what was read; raises MismatchError."""
     if not is_v2 and "logicalType" in kind.attributes and (text := to_logical(kind, value)) is not None:
         return text
     match kind.kind:
@@ -50,7 +50,7 @@ def to_json(kind: AvroType, value: Any, *, is_v2: bool) -> Any:  # noqa: C901, P
         case "enum":
             return _symbol(kind, value)
         case "int" if not -(1 << 31) <= value < 1 << 31:
-            raise MisfitError(f"the payload has {value} for an int")
+            raise MismatchError(f"the payload has {value} for an int")
         case "bytes" | "fixed":
             return value.decode("latin-1") if is_v2 else base64.b64encode(value).decode()
         case "float" | "double" if not math.isfinite(value):
@@ -63,7 +63,7 @@ def to_json(kind: AvroType, value: Any, *, is_v2: bool) -> Any:  # noqa: C901, P
 def _symbol(kind: AvroType, index: int) -> str:
     symbols: list[str] = kind.attributes["symbols"]
     if not 0 <= index < len(symbols):
-        raise MisfitError(f"the payload has the index {index} for the enum {kind.name}")
+        raise MismatchError(f"the payload has the index {index} for the enum {kind.name}")
     return symbols[index]
 
 
@@ -85,7 +85,7 @@ def _fits_float(value: float) -> bool:
 
 
 class JsonConverter:
-    """Converts JSON to what fastavro writes; raises MisfitError."""
+    """Converts JSON to what fastavro writes; raises MismatchError."""
 
     def __init__(self, names: dict[AvroType, str], *, is_v2: bool) -> None:
         self._names = names
@@ -119,13 +119,13 @@ class JsonConverter:
                 return self._record(kind, value)
             case "union", _:
                 return self._branch(kind, value)
-        raise MisfitError(f"must be {_wanted(kind)}, not {quote(value)}")
+        raise MismatchError(f"must be {_wanted(kind)}, not {quote(value)}")
 
     def _inner(self, kind: AvroType, value: Any, step: str | int) -> Any:
         try:
             return self.convert(kind, value)
-        except MisfitError as misfit:
-            misfit.place.append(step)
+        except MismatchError as mismatch:
+            mismatch.place.append(step)
             raise
 
     def _octets(self, kind: AvroType, value: str | bytes) -> bytes:
@@ -133,27 +133,27 @@ class JsonConverter:
             try:
                 value = value.encode("latin-1") if self._is_v2 else base64.b64decode(value, validate=True)
             except (binascii.Error, ValueError):
-                raise MisfitError(f"must be bytes in {'Latin-1' if self._is_v2 else 'base64'}") from None
+                raise MismatchError(f"must be bytes in {'Latin-1' if self._is_v2 else 'base64'}") from None
         if kind.kind == "fixed" and len(value) != kind.attributes["size"]:
-            raise MisfitError(f"must have {kind.attributes['size']} bytes, not {len(value)}")
+            raise MismatchError(f"must have {kind.attributes['size']} bytes, not {len(value)}")
         return value
 
     def _record(self, kind: AvroType, value: dict[str, Any]) -> dict[str, Any]:
         if unknown := value.keys() - {field.name for field in kind.fields}:
-            raise MisfitError(f"is not a field of {kind.name}", min(unknown))
+            raise MismatchError(f"is not a field of {kind.name}", min(unknown))
         converted = {}
         for field in kind.fields:
             if field.name in value:
                 converted[field.name] = self._inner(field.type, value[field.name], field.name)
             elif "default" not in field.attributes:
-                raise MisfitError("is missing, and has no default", field.name)
+                raise MismatchError("is missing, and has no default", field.name)
             else:
                 try:  # a schema has its defaults in Avro's own JSON
                     converted[field.name] = JsonConverter(self._names, is_v2=True).convert(
                         field.type, field.attributes["default"]
                     )
-                except MisfitError:
-                    raise MisfitError("is missing, and its default does not fit its type", field.name) from None
+                except MismatchError:
+                    raise MismatchError("is missing, and its default does not fit its type", field.name) from None
         return converted
 
     def _branch(self, union: AvroType, value: Any) -> tuple[str, dict[str, Any]]:
@@ -164,17 +164,17 @@ class JsonConverter:
         named = []
         if isinstance(value, dict) and len(value) == 1:
             named = [(at, value[one.label]) for at, one in enumerate(union.parts) if one.label in value]
-        misfits = []
+        mismatches = []
         for at, inner in named + plain if self._is_v2 else plain + named:
             try:
                 return f"{self._names[union]}_{at}", {str(at): self.convert(union.parts[at], inner)}
-            except MisfitError as misfit:
+            except MismatchError as mismatch:
                 if union.parts[at].kind != "null":
-                    misfits.append(misfit)
-        deepest = max(misfits, key=lambda misfit: len(misfit.place), default=None)
-        if deepest is not None and (deepest.place or len(misfits) == 1):
+                    mismatches.append(mismatch)
+        deepest = max(mismatches, key=lambda mismatch: len(mismatch.place), default=None)
+        if deepest is not None and (deepest.place or len(mismatches) == 1):
             raise deepest
-        raise MisfitError(f"must be {_wanted(union)}, not {quote(value)}")
+        raise MismatchError(f"must be {_wanted(union)}, not {quote(value)}")
 
 
 def _rank(branch: AvroType, number: float) -> int:

@@ -9,7 +9,7 @@ from typing import Any, Final, Self
 
 import jsonschema_rs
 
-from schemas.errors import MisfitError, invalid_schema, shorten
+from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.formats.json_compatibility import problems_between
 from schemas.formats.json_documents import BASE, JsonDocuments
 from schemas.formats.json_shapes import Shapes
@@ -74,11 +74,11 @@ class JsonSchema(ParsedSchema):
 
     def validate(self, payload: bytes) -> None:
         if isinstance(self._validator, str):
-            raise MisfitError(self._validator)
+            raise MismatchError(self._validator)
         try:
             self._validator.validate(parse_value(payload))
         except jsonschema_rs.ValidationError as error:
-            raise MisfitError(shorten(error.message), *reversed(error.instance_path)) from None
+            raise MismatchError(shorten(error.message), *reversed(error.instance_path)) from None
 
 
 def _without_dialect(document: Any) -> Any:

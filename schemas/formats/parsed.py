@@ -6,12 +6,12 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, NoReturn, Self
 
-from schemas.errors import MisfitError, invalid_schema, shorten
+from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.model import DEPTH_MAX
 
 
 class ParsedSchema(ABC):
-    """Its constructor raises RegistryError(INVALID_SCHEMA). Methods for payloads raise MisfitError.
+    """Its constructor raises RegistryError(INVALID_SCHEMA). Methods for payloads raise MismatchError.
 
     `is_v2` selects the JSON of Confluent's REST proxy v2, where it differs from ours.
     """
@@ -78,7 +78,7 @@ def parse_value(document: bytes, parse_float: Callable[[str], float] = float) ->
     try:
         return json.loads(document.decode(), parse_float=parse_float, parse_constant=_refuse_constant)
     except ValueError as error:
-        raise MisfitError(f"it is not JSON: {shorten(str(error))}") from None
+        raise MismatchError(f"it is not JSON: {shorten(str(error))}") from None
 
 
 def canonical_json(document: Any) -> bytes:

@@ -14,7 +14,7 @@ from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
-from schemas.errors import MisfitError, invalid_schema, shorten
+from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema, WrittenNumber, compact_json, parse_value
 from schemas.formats.protobuf_compatibility import Types, problems_between
 from schemas.formats.protobuf_files import (
@@ -123,19 +123,19 @@ class ProtobufSchema(ParsedSchema):
             if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
                 messages = [one for one in messages if not one.options.map_entry]
             if not 0 <= index < len(messages):
-                raise MisfitError(f"the schema has no message with the indexes {indexes}")
+                raise MismatchError(f"the schema has no message with the indexes {indexes}")
             name, messages = f"{name}.{messages[index].name}", messages[index].nested_type
         return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
         message, value = self._new_message([0]), parse_value(document, WrittenNumber)
         if not isinstance(value, dict) and not message.DESCRIPTOR.full_name.startswith("google.protobuf."):
-            raise MisfitError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
+            raise MismatchError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
         try:
             json_format.ParseDict(value, message, descriptor_pool=self._pool)
             return FIRST_MESSAGE + bytes(message.SerializeToString())
         except (json_format.ParseError, EncodeError) as error:
-            raise MisfitError(shorten(" ".join(str(error).split()), 400)) from None
+            raise MismatchError(shorten(" ".join(str(error).split()), 400)) from None
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
         return compact_json(
@@ -149,12 +149,12 @@ class ProtobufSchema(ParsedSchema):
 
     def validate(self, payload: bytes) -> None:
         if missing := self._read(payload).FindInitializationErrors():
-            raise MisfitError("is required, but missing", missing[0])
+            raise MismatchError("is required, but missing", missing[0])
 
     def _read(self, payload: bytes) -> Any:
         count, at = _read_index(payload, 0)
         if not 0 <= count <= DEPTH_MAX:
-            raise MisfitError("the payload does not begin with the indexes of a message")
+            raise MismatchError("the payload does not begin with the indexes of a message")
         indexes = []
         for _ in range(count):
             index, at = _read_index(payload, at)
@@ -163,7 +163,7 @@ class ProtobufSchema(ParsedSchema):
         try:
             message.ParseFromString(payload[at:])
         except DecodeError:
-            raise MisfitError(f"the payload is not a message {message.DESCRIPTOR.full_name}") from None
+            raise MismatchError(f"the payload is not a message {message.DESCRIPTOR.full_name}") from None
         return message
 
 
@@ -191,4 +191,4 @@ def _read_index(payload: bytes, start: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << 7 * count
         if byte < 0x80:
             return (value >> 1) ^ -(value & 1), start + count + 1
-    raise MisfitError("the payload does not begin with the indexes of a message")
+    raise MismatchError("the payload does not begin with the indexes of a message")

@@ -47,7 +47,7 @@ UNUSED = (
     *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
     *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
     *("broker.schemas.coordinator", "broker.schemas.shard", "schemas.formats.*"),
-    *("broker.shares.leader", "broker.shares.directory", "broker.shares.queue"),
+    *("broker.shares.leader", "broker.shares.coordinator_driver", "broker.shares.queue"),
     *("broker.remote.service", "archive.store", "archive.opening", "cli.*"),
 )
 OWN_PACKAGES = {"api", "archive", "broker", "kraft", "logstore", "metadata", "schemas", "wire"}

@@ -138,7 +138,7 @@ async def test_m4_a_share_group_gets_its_start_offsets_and_never_goes_back(mirro
         await site.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": offset})
 
     async def start_here():
-        (view,) = await target.node.shares.directory.inspect("q")
+        (view,) = await target.node.shares.coordinator.inspect("q")
         return view.start_offset
 
     await source.create("t")

@@ -8,7 +8,7 @@ from decimal import Decimal
 import fastavro
 import pytest
 
-from schemas.errors import MisfitError, RegistryError
+from schemas.errors import MismatchError, RegistryError
 from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, parse, record
 from wire.records import encode_varint
 
@@ -66,7 +66,7 @@ def test_a_default_that_does_not_fit_is_refused_only_when_it_is_needed():
     schema = avro(record(("a", "int", "none")))
     schema.check_new()
     assert b"\x02" == schema.encode(b'{"a":1}', is_v2=False)
-    with pytest.raises(MisfitError, match="a: is missing, and its default does not fit"):
+    with pytest.raises(MismatchError, match="a: is missing, and its default does not fit"):
         schema.encode(b"{}", is_v2=False)
 
 
@@ -172,7 +172,7 @@ def test_a_value_is_read_back_without_loss(schema, given, read, in_v2):
     ],
 )
 def test_a_value_that_would_change_is_refused(schema, value, reason):
-    with pytest.raises(MisfitError, match=reason):
+    with pytest.raises(MismatchError, match=reason):
         avro(schema).encode(json.dumps(value).encode(), is_v2=False)
 
 
@@ -193,7 +193,7 @@ def test_a_value_that_would_change_is_refused(schema, value, reason):
     ],
 )
 def test_bytes_that_java_could_not_read_do_not_fit(schema, payload):
-    with pytest.raises(MisfitError):
+    with pytest.raises(MismatchError):
         avro(schema).validate(payload)
 
 
@@ -208,7 +208,7 @@ def test_a_union_has_only_its_own_indexes_wherever_it_stands(index):
         (record(("defined", inner), ("named", "Inner")), in_inner + b"\x00"),
         (record(("defined", inner), ("named", "Inner")), b"\x00" + in_inner),
     ):
-        with pytest.raises(MisfitError, match=f"has no branch {index}"):
+        with pytest.raises(MismatchError, match=f"has no branch {index}"):
             avro(schema).validate(payload)
 
 
@@ -236,7 +236,7 @@ def test_a_number_keeps_its_digits(schema, given, read):
 
 
 def test_a_decimal_with_too_many_digits_is_refused_although_a_float_would_drop_them():
-    with pytest.raises(MisfitError, match="18 after the point"):
+    with pytest.raises(MismatchError, match="18 after the point"):
         avro(MONEY).encode(b"1.0000000000000000001", is_v2=False)
 
 

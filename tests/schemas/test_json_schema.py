@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from schemas.errors import MisfitError, RegistryError
+from schemas.errors import MismatchError, RegistryError
 from tests.schemas.examples import closed, parse
 
 TEXT, WHOLE, NUMBER = {"type": "string"}, {"type": "integer"}, {"type": "number"}
@@ -71,7 +71,7 @@ def test_a_reference_is_used_for_compatibility_and_for_validation(base, name):
     whole, any_number = (schema(root, **{name: {"definitions": {"amount": one}}}) for one in (WHOLE, NUMBER))
     whole.check_new()
     assert ([], 1) == (any_number.problems_reading(whole), len(whole.problems_reading(any_number)))
-    with pytest.raises(MisfitError, match=r"price: 1\.5 is not of type"):
+    with pytest.raises(MismatchError, match=r"price: 1\.5 is not of type"):
         whole.validate(b'{"price":1.5}')
 
 
@@ -101,5 +101,5 @@ def test_a_pattern_that_looks_ahead_can_be_registered_and_read_but_validates_not
     parsed = schema(TEXT | {"pattern": "^(?!x)"})
     parsed.check_new()
     assert b' "a" ' == parsed.decode(b'\r"a"\n', is_v2=False)
-    with pytest.raises(MisfitError, match="look ahead"):
+    with pytest.raises(MismatchError, match="look ahead"):
         parsed.validate(b'"a"')

@@ -7,7 +7,7 @@ import pytest
 from google.protobuf import descriptor_pb2, struct_pb2, type_pb2
 from google.type import datetime_pb2
 
-from schemas.errors import MisfitError, RegistryError
+from schemas.errors import MismatchError, RegistryError
 from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from tests.schemas.examples import PARSED, parse, proto
 
@@ -161,10 +161,10 @@ def test_json_has_the_names_of_the_file_and_all_fields():
     assert "orderId" in json.loads(schema.decode(payload, is_v2=True))
     assert b'{"on":true}' == schema.decode(b"\x04\x02\x00" + b"\x08\x01", is_v2=False)
     for document in (b'{"order":1}', b'{"item":1}', b"[]", b'""'):
-        with pytest.raises(MisfitError):
+        with pytest.raises(MismatchError):
             schema.encode(document, is_v2=False)
     for garbage in (b"", b"\x02\x04", b"\x01", b"\x00\xff"):
-        with pytest.raises(MisfitError):
+        with pytest.raises(MismatchError):
             schema.validate(garbage)
 
 
@@ -172,7 +172,7 @@ def test_a_whole_number_is_not_rounded_through_a_float():
     schema = protobuf(proto("message A { int64 n = 1; double d = 2; }"))
     assert b'{"n":"1000","d":0.1}' == schema.decode(schema.encode(b'{"n":1e3,"d":0.1}', is_v2=False), is_v2=False)
     for number in (b"9007199254740993.0", b"1.00000000000000000001"):
-        with pytest.raises(MisfitError):
+        with pytest.raises(MismatchError):
             schema.encode(b'{"n":%s}' % number, is_v2=False)
 
 

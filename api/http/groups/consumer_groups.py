@@ -143,5 +143,5 @@ async def _delete(received: GroupRequest) -> web.Response:
 
 async def delete_share_group(received: GroupRequest) -> web.Response:
     with share_errors(received.group_id):
-        await received.context.node.shares.directory.delete(received.group_id, REQUESTER.get())
+        await received.context.node.shares.coordinator.delete(received.group_id, REQUESTER.get())
     return no_content()

@@ -30,7 +30,7 @@ from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
-    from broker.shares.directory import PartitionView
+    from broker.shares.coordinator_driver import PartitionView
 
 
 class ConsumerLagData(Resource, tag="KafkaConsumerLag"):

@@ -297,7 +297,7 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
 async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, CommittedOffset]:
     """The first unfinished offsets of a share group."""
     with share_errors(received.group_id, creates=True):
-        views = await received.context.node.shares.directory.inspect(received.group_id)
+        views = await received.context.node.shares.coordinator.inspect(received.group_id)
     return {one.named: CommittedOffset(one.start_offset) for one in views if one.is_started}
 
 
@@ -307,7 +307,7 @@ async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartiti
     topic_ids = {name: topic_by_name(context, name).topic_id for name in {one.topic for one in moves}}
     offsets = {SharedPartition(topic_ids[one.topic], one.partition): offset for one, offset in moves.items()}
     with share_errors(received.group_id, creates=True):
-        await context.node.shares.directory.reset(received.group_id, offsets, REQUESTER.get())
+        await context.node.shares.coordinator.reset(received.group_id, offsets, REQUESTER.get())
 
 
 def _check_one_way(wanted: GroupOffsetReset) -> None:

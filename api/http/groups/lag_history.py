@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
     from api.http.topics.partition_states import States
     from broker.groups.group import Group
-    from broker.shares.directory import PartitionView
+    from broker.shares.coordinator_driver import PartitionView
 
 PERIOD_MS: Final = 30_000
 SERIES_MAX: Final = 2_000
@@ -97,8 +97,8 @@ async def progress_of(
 ) -> dict[GroupTopic, Progress]:
     """Return the progress on each existing, wanted topic that a group has committed offsets for or reads now."""
     image, pace, found = context.node.image, Pace(), dict[GroupTopic, Progress]()
-    directory = context.node.shares.running_directory
-    watched = {} if directory is None else {group.group_id: views for _, group, views in directory.watched}
+    coordinator = context.node.shares.running_coordinator
+    watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:
         queue_lags = _queue_lags(watched.get(group.group_id, ()))
         readers: dict[str, set[str]] = {name: set() for name in (*group.offsets.by_topic, *queue_lags)}

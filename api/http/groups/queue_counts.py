@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from api.http.routing.context import Context
-    from broker.shares.directory import PartitionView
+    from broker.shares.coordinator_driver import PartitionView
 
 
 class QueueCounts(Answer):
@@ -41,7 +41,7 @@ class QueueCounts(Answer):
 async def visible_views(context: Context, group_id: str) -> list[PartitionView]:
     """Ask the leaders for the group's partitions in the topics that the client may see. Raises ApiError."""
     with share_errors(group_id):
-        views = await context.node.shares.directory.inspect(group_id)
+        views = await context.node.shares.coordinator.inspect(group_id)
     return [one for one in views if client_rights().may_see(ResourceType.TOPIC, one.state.topic_name)]
 
 

@@ -22,10 +22,10 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     jobs = gauge("kraft_share_group_jobs", "The same by state: waiting, acquired, delayed or dying.")
     age = gauge("kraft_share_group_oldest_job_age_seconds", "The age of the first unfinished record; 0 without one.")
     lost = Family("kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or expired.")
-    directory, now_ms = node.shares.running_directory, node.clock.wall_ms()
+    coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))
-        for shard, group, watched in (() if directory is None else directory.watched)
+        for shard, group, watched in (() if coordinator is None else coordinator.watched)
         if shard.leads and not shard.replica.is_cut_off
         for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
     )

@@ -28,8 +28,8 @@ async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
     for cause in HangingCause:
         hanging.add(sum(one.count for one in node.hanging_watch.summary if one.cause == cause), labels_of(cause=cause))
     open_count = 0
-    for shard in node.transaction_directory.shards():
-        open_count += len(node.transaction_directory.unfinished_in(shard))
+    for shard in node.transaction_search.shards():
+        open_count += len(node.transaction_search.unfinished_in(shard))
         await turns.pause_if_due()
     return [
         ended,

@@ -44,7 +44,7 @@ def share_group_not_found(group_id: str) -> ApiError:
 
 @contextmanager
 def share_errors(group_id: str, *, creates: bool = False) -> Iterator[None]:
-    """Translate the errors of `ShareDirectory`. `creates`: only a group of another type is "not found"."""
+    """Translate the errors of `ShareCoordinatorDriver`. `creates`: only a group of another type is "not found"."""
     try:
         yield
     except (RefusedError, OutcomeUnknownError) as error:

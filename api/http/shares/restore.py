@@ -76,7 +76,7 @@ async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> w
     presets = None if wanted.has_presets is None else presets_for_http(group_id) if wanted.has_presets else {}
     if states := dict(await collect(map(entry, wanted.partitions))):
         with share_errors(group_id, creates=True):
-            await context.node.shares.directory.restore(
+            await context.node.shares.coordinator.restore(
                 group_id, states, REQUESTER.get(), presets, only_forward=wanted.only_forward
             )
     return no_content()

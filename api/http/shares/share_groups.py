@@ -95,7 +95,7 @@ async def get_share_group(request: web.Request) -> web.StreamResponse:
 async def _describe(received: GroupRequest) -> web.StreamResponse:
     node, group_id = received.context.node, received.group_id
     with share_errors(group_id):
-        group = node.shares.directory.group(group_id)
+        group = node.shares.coordinator.group(group_id)
     views, now_ms = await visible_views(received.context, group_id), node.clock.wall_ms()
     partitions = (
         SharePartitionData(

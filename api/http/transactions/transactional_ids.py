@@ -23,7 +23,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.transactions import host
 from broker.transactions.calls import AbortTransaction, AwaitEnd
-from broker.transactions.directory import Entry, Selection
+from broker.transactions.search import Entry, Selection
 from broker.transactions.transaction import ENDING, NO_TIME, State, TransactionPartition
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
@@ -108,7 +108,7 @@ async def list_transactions(request: web.Request) -> web.Response:
         after=query.after or "",
         limit=query.limit,
     )
-    found = await context.node.transaction_directory.page(selection)
+    found = await context.node.transaction_search.page(selection)
     following = None if found.next_after is None else next_path(PATH, request, found.next_after)
     data = [_resource(links, entry) for entry in found.entries]
     page = links.list_of(TransactionDataList, PATH, data, following=following)
@@ -140,7 +140,7 @@ async def _find(request: web.Request) -> Entry:
     context = context_of(request)
     check_cluster(context, request)
     with transaction_errors():
-        return await context.node.transaction_directory.describe(path_text(request, "transactional_id"))
+        return await context.node.transaction_search.describe(path_text(request, "transactional_id"))
 
 
 def _reply(request: web.Request, entry: Entry) -> web.Response:

@@ -78,8 +78,8 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
     has_schemas = any(type(record) is SchemaRecordV3 for _, record in good)
     if has_schemas:
         errors = await _encode_by_schemas(produce, [record for _, record in good])
-        for position, misfit in errors.items():
-            outcomes[good[position][0]] = misfit.with_outcome(Outcome.NOT_WRITTEN).body()
+        for position, mismatch in errors.items():
+            outcomes[good[position][0]] = mismatch.with_outcome(Outcome.NOT_WRITTEN).body()
         good = [one for position, one in enumerate(good) if position not in errors]
         named = [one for position, one in enumerate(named) if position not in errors]
     if good:

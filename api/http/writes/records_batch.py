@@ -66,15 +66,15 @@ async def _write_with_schemas(produce: Produce, body: bytes) -> web.Response:
     errors = await encode_records(produce.context.node.schemas, given, [produce.topic.name] * len(given))
     if errors and (produce.options.producer is not None or produce.options.expected_offset is not None):
         raise errors[min(errors)]
-    misfits = [
+    mismatches = [
         failure(given[at].id, copy(error).with_outcome(Outcome.NOT_WRITTEN)) for at, error in sorted(errors.items())
     ]
     if len(errors) == len(given):
-        return body_reply(encode(ProduceBatchResponse([], misfits)), status=207)
+        return body_reply(encode(ProduceBatchResponse([], mismatches)), status=207)
     entries = BatchEntries([entry for index, entry in enumerate(given) if index not in errors], now_ms())
     body_bytes = len(body) + stored_bytes(entries.records)
     written = await write(produce, entries.records, entries.named_partitions, body_bytes=body_bytes)
-    receipts = _receipts(produce, entries, written, misfits)
+    receipts = _receipts(produce, entries, written, mismatches)
     return body_reply(receipts, status=207, headers=written.headers(produce.context))
 
 
@@ -95,11 +95,11 @@ def _receipts(
     produce: Produce,
     entries: BatchEntries,
     written: WriteResult,
-    misfits: Sequence[ProduceBatchResponseFailureEntry] = (),
+    mismatches: Sequence[ProduceBatchResponseFailureEntry] = (),
 ) -> bytes:
     """Return the encoded `ProduceBatchResponse`."""
     errors, count = written.errors, len(entries.ids)
-    failures = [*misfits, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
+    failures = [*mismatches, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
     if len(errors) == count:
         return encode(ProduceBatchResponse([], failures))
     place = encode(produce.context.node.cluster_id), encode(produce.topic.name)

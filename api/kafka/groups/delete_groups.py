@@ -37,7 +37,7 @@ async def _delete(caller: Caller, group_id: str) -> DeletableGroupResult:
         code = await result_of(node.groups.delete_group(group_id, caller.identity))
         return DeletableGroupResult(group_id, code, MESSAGES.get(code))
     try:
-        await node.shares.directory.delete(group_id, caller.identity)
+        await node.shares.coordinator.delete(group_id, caller.identity)
     except (RefusedError, OutcomeUnknownError) as error:
         return DeletableGroupResult(group_id, error.code, error.message)
     return DeletableGroupResult(group_id, ErrorCode.NONE)

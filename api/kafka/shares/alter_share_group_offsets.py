@@ -46,7 +46,7 @@ async def _alter(caller: Caller, request: AlterShareGroupOffsetsRequest) -> Alte
         if not request.group_id:
             return AlterShareGroupOffsetsResponse(error_code=ErrorCode.INVALID_GROUP_ID)
         if offsets:
-            await node.shares.directory.reset(request.group_id, offsets, caller.identity)
+            await node.shares.coordinator.reset(request.group_id, offsets, caller.identity)
     except (RefusedError, OutcomeUnknownError) as error:
         return AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
     return AlterShareGroupOffsetsResponse(responses=responses)

@@ -26,8 +26,8 @@ async def _delete(caller: Caller, request: DeleteShareGroupOffsetsRequest) -> De
     topic_ids = {one.topic_name: node.image.topic_ids.get(one.topic_name, NO_UUID) for one in request.topics}
     try:
         check_groups(node.image, "a share group")
-        known = node.shares.directory.group(request.group_id).states.keys() & topic_ids.values()
-        await node.shares.directory.delete_topics(request.group_id, known, caller.identity)
+        known = node.shares.coordinator.group(request.group_id).states.keys() & topic_ids.values()
+        await node.shares.coordinator.delete_topics(request.group_id, known, caller.identity)
     except (RefusedError, OutcomeUnknownError) as error:
         return DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no offset information to delete."

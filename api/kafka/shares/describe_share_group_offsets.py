@@ -23,7 +23,7 @@ from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 if TYPE_CHECKING:
-    from broker.shares.directory import PartitionView
+    from broker.shares.coordinator_driver import PartitionView
 
 UNKNOWN: Final = -1
 
@@ -42,7 +42,7 @@ async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
     node, views = caller.listener.context.node, []
     try:
         check_groups(node.image, "a share group")
-        views = await node.shares.directory.inspect(asked.group_id)
+        views = await node.shares.coordinator.inspect(asked.group_id)
     except RefusedError as refused:
         if refused.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             return ResponseGroup(asked.group_id, [], refused.code, refused.message)

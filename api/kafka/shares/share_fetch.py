@@ -38,7 +38,7 @@ from wire.messages.share_fetch import (
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from broker.shares.jobs import Acquired
+    from broker.shares.job_finder import Acquired
     from broker.shares.queue import Queue
 
 SESSION_PARTITIONS_MAX: Final = 10_000

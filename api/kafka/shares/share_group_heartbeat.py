@@ -17,4 +17,4 @@ def handle(
         check_groups(node.image, "a share group")
     except RefusedError as refused:
         return ShareGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
-    return node.shares.directory.heartbeat(Heartbeat(request, header.client_id or "", f"/{caller.address}"))
+    return node.shares.coordinator.heartbeat(Heartbeat(request, header.client_id or "", f"/{caller.address}"))

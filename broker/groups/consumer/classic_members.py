@@ -12,7 +12,7 @@ from broker.groups.classic.consumer_protocol import Subscription, decode_subscri
 from broker.groups.classic.member import Joining
 from broker.groups.consumer.facts import NO_TARGET
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import Progress
+from broker.groups.consumer.holding import AssignmentState
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.group import CONSUMER
 from wire.codec import DecodeError
@@ -145,7 +145,9 @@ def _has_step(group: ConsumerGroup, member: Member) -> bool:
     if holding.epoch < group.assignment_epoch or holding.revoking:
         return True
     target = group.targets.get(member.member_id, NO_TARGET)
-    return holding.progress is Progress.WAITING and all(one in holding.assigned or one not in holders for one in target)
+    return holding.progress is AssignmentState.WAITING and all(
+        one in holding.assigned or one not in holders for one in target
+    )
 
 
 def leave(group: ConsumerGroup, member_id: str, instance_id: str | None, now: Now) -> ErrorCode:

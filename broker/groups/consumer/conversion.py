@@ -19,7 +19,7 @@ from broker.groups.classic.group_value import stored_value
 from broker.groups.classic.member import Member as ClassicMember
 from broker.groups.consumer.facts import FIRST_EPOCH
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import Holding, Progress
+from broker.groups.consumer.holding import AssignmentState, CurrentAssignment
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.context import GroupContext
 from broker.groups.group import CONSUMER, GroupState
@@ -73,7 +73,7 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
             rebalance_timeout_ms=one.rebalance_timeout_ms,
             interest=Interest(frozenset(subscription.topics)),
             protocols=one.protocols,
-            holding=Holding(epoch, epoch, Progress.SETTLED, assigned),
+            holding=CurrentAssignment(epoch, epoch, AssignmentState.SETTLED, assigned),
         )
         group.members.put(member.member_id, member)
         group.targets[member.member_id] = frozenset(assigned)

@@ -17,7 +17,7 @@ from broker.groups.assigning.assignors import ASSIGNORS
 from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer import records
 from broker.groups.consumer.facts import NO_TARGET, ConsumerFacts
-from broker.groups.consumer.holding import Progress, next_holding
+from broker.groups.consumer.holding import AssignmentState, next_holding
 from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, GroupState
@@ -58,7 +58,7 @@ class ConsumerGroup(ConsumerFacts):
     def hand_over(self, old: Member, member_id: str, now: Now) -> Member:
         """Give a static member's place, with its assigned partitions, to its next process."""
         holding = old.holding._replace(
-            epoch=0, previous_epoch=0, progress=Progress.WAITING, assigned=dict.fromkeys(old.holding.assigned, 0)
+            epoch=0, previous_epoch=0, progress=AssignmentState.WAITING, assigned=dict.fromkeys(old.holding.assigned, 0)
         )
         new = replace(old, member_id=member_id, holding=holding._replace(revoking={}))
         target = self.targets.get(old.member_id, NO_TARGET)
@@ -72,7 +72,7 @@ class ConsumerGroup(ConsumerFacts):
         target = self.targets.get(member.member_id, NO_TARGET)
         assigned = {one: since for one, since in member.holding.assigned.items() if one in target}
         holding = member.holding._replace(
-            epoch=STATIC_LEAVE_EPOCH, progress=Progress.WAITING, assigned=assigned, revoking={}
+            epoch=STATIC_LEAVE_EPOCH, progress=AssignmentState.WAITING, assigned=assigned, revoking={}
         )
         if holding != member.holding:
             self.store_holding(replace(member, holding=holding), now)
@@ -114,7 +114,7 @@ class ConsumerGroup(ConsumerFacts):
 
     def is_settled(self, member: Member) -> bool:
         """Whether the member has all of an assignment that is up to date."""
-        return member.holding.progress is Progress.SETTLED and member.holding.epoch == self.generation_id
+        return member.holding.progress is AssignmentState.SETTLED and member.holding.epoch == self.generation_id
 
     # ---- patterns
 

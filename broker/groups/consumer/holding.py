@@ -18,7 +18,7 @@ Grants = Mapping[Partition, int]
 NO_GRANTS: Final[Grants] = MappingProxyType({})
 
 
-class Progress(IntEnum):
+class AssignmentState(IntEnum):
     """With the numbers of Kafka's records."""
 
     SETTLED = 0
@@ -27,11 +27,11 @@ class Progress(IntEnum):
     """For partitions that other members hold."""
 
 
-class Holding(NamedTuple):
+class CurrentAssignment(NamedTuple):
     epoch: int = 0
     previous_epoch: int = 0
     """The epoch of the request that made this holding: the member still has it if the answer was lost."""
-    progress: Progress = Progress.SETTLED
+    progress: AssignmentState = AssignmentState.SETTLED
     assigned: Grants = NO_GRANTS
     revoking: Grants = NO_GRANTS
 
@@ -45,23 +45,23 @@ class Holding(NamedTuple):
 
 
 def next_holding(
-    holding: Holding,
+    holding: CurrentAssignment,
     target: AbstractSet[Partition],
     target_epoch: int,
     *,
     owned: AbstractSet[Partition] | None,
     is_free: Callable[[Partition], bool],
-) -> Holding:
+) -> CurrentAssignment:
     """The holding after a request of the member; `owned`: what it says that it has, None if it does not say."""
     if _may_own(owned, holding.revoking):
         return holding
     kept = {one: since for one, since in holding.assigned.items() if one in target}
     lost = {one: since for one, since in holding.assigned.items() if one not in target}
     if _may_own(owned, lost):
-        return holding._replace(progress=Progress.REVOKING, assigned=kept, revoking=lost)
+        return holding._replace(progress=AssignmentState.REVOKING, assigned=kept, revoking=lost)
     assigned = kept | {one: target_epoch for one in target if one not in kept and is_free(one)}
-    progress = Progress.SETTLED if len(assigned) == len(target) else Progress.WAITING
-    return Holding(target_epoch, holding.previous_epoch, progress, assigned)
+    progress = AssignmentState.SETTLED if len(assigned) == len(target) else AssignmentState.WAITING
+    return CurrentAssignment(target_epoch, holding.previous_epoch, progress, assigned)
 
 
 def _may_own(owned: AbstractSet[Partition] | None, partitions: Grants) -> bool:

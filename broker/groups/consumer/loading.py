@@ -14,7 +14,7 @@ from broker.coordination.effects import Now
 from broker.groups.assigning.subscriptions import Partition
 from broker.groups.consumer import records
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import Grants, Holding, Progress
+from broker.groups.consumer.holding import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
 from broker.groups.kind import Kind, KindRecord, kind_record
@@ -75,7 +75,7 @@ def _first_holders(members: list[Member]) -> dict[Partition, str]:
     return {partition: member_id for partition, (_, member_id) in first.items()}
 
 
-def _only_own(member: Member, holders: dict[Partition, str]) -> Holding:
+def _only_own(member: Member, holders: dict[Partition, str]) -> CurrentAssignment:
     def own(grants: Grants) -> Grants:
         return {one: since for one, since in grants.items() if holders[one] == member.member_id}
 
@@ -83,7 +83,7 @@ def _only_own(member: Member, holders: dict[Partition, str]) -> Holding:
     if all(holders[one] == member.member_id for one in holding.partitions()):
         return holding
     assigned, revoking = own(holding.assigned), own(holding.revoking)
-    progress = Progress.REVOKING if revoking else Progress.WAITING
+    progress = AssignmentState.REVOKING if revoking else AssignmentState.WAITING
     return holding._replace(progress=progress, assigned=assigned, revoking=revoking)
 
 

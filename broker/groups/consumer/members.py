@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from broker.groups.assigning.subscriptions import Names, Partition, Subscriptions
 from broker.groups.classic.member import Protocol
-from broker.groups.consumer.holding import Holding, Progress
+from broker.groups.consumer.holding import AssignmentState, CurrentAssignment
 from broker.groups.group import GroupMember
 
 NO_NAMES: Final[Names] = frozenset()
@@ -40,7 +40,7 @@ class Member(GroupMember):
     interest: Interest = Interest()  # noqa: RUF009 - immutable
     protocols: tuple[Protocol, ...] = ()
     """Only of a member that uses the classic protocol."""
-    holding: Holding = Holding()  # noqa: RUF009 - immutable
+    holding: CurrentAssignment = CurrentAssignment()  # noqa: RUF009 - immutable
 
     @property
     def is_classic(self) -> bool:
@@ -115,7 +115,7 @@ class Members:
             _add(self.patterns, member.interest.pattern, by)
         if member.interest.assignor is not None:
             _add(self.assignors, member.interest.assignor, by)
-        if member.holding.progress is Progress.SETTLED:
+        if member.holding.progress is AssignmentState.SETTLED:
             _add(self.settled, member.holding.epoch, by)
         if member.is_classic:
             self.classic_count += by

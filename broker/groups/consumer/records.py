@@ -11,7 +11,7 @@ from uuid import UUID
 from broker.coordination.effects import LogRecord
 from broker.groups.assigning.subscriptions import Partition, by_topic
 from broker.groups.classic.member import Protocol
-from broker.groups.consumer.holding import Grants, Holding, Progress
+from broker.groups.consumer.holding import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.kind import kind_record
 from wire.schema import NEVER, NO_UUID, Int8, Int32, Int64, Message, Versions, empty, tag
@@ -216,7 +216,7 @@ def read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> frozenset[Pa
     return frozenset((topic.topic_id, index) for topic in value.topic_partitions for index in topic.partitions)
 
 
-def read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding:
+def read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
     def grants(topics: list[HeldPartitions]) -> Grants:
         return {
             (topic.topic_id, index): since
@@ -225,6 +225,6 @@ def read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding:
         }
 
     assigned, revoking = grants(value.assigned_partitions), grants(value.partitions_pending_revocation)
-    waits = Progress.SETTLED if value.state == Progress.SETTLED else Progress.WAITING
-    progress = Progress.REVOKING if revoking else waits
-    return Holding(value.member_epoch, value.previous_member_epoch, progress, assigned, revoking)
+    waits = AssignmentState.SETTLED if value.state == AssignmentState.SETTLED else AssignmentState.WAITING
+    progress = AssignmentState.REVOKING if revoking else waits
+    return CurrentAssignment(value.member_epoch, value.previous_member_epoch, progress, assigned, revoking)

@@ -35,7 +35,7 @@ class Transactions:
         await retried(self.node.transactions.make_topic)
         nodes, shards = self.cluster.running_nodes, self.node.transactions.settings.topic_partitions
         await until(lambda: all(node.transactions.has_topic for node in nodes))
-        await until(lambda: shards == sum(len([*node.transaction_directory.shards()]) for node in nodes))
+        await until(lambda: shards == sum(len([*node.transaction_search.shards()]) for node in nodes))
         return self
 
     async def ask(self, call):

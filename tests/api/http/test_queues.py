@@ -199,7 +199,7 @@ async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     await leader.shares.leader.sweep()
     await until(lambda: any(f"has lost 3 jobs of {queue.name}-0" in one for one in leader.health().notices))
     coordinator = nodes.cluster.members[nodes.coordinator(queue.name)].node
-    await coordinator.shares.directory.watch()
+    await coordinator.shares.coordinator.watch()
     metrics = (await nodes("GET", "/metrics", node=coordinator.broker_id)).body.decode()
     assert f'failed_jobs_total{{sharegroup="{queue.name}",topic="{queue.name}",end="expired"}} 3\n' in metrics
     assert [1] == [one["lag"] for one in (await nodes("GET", f"{C}/consumer-lags?topic={queue.name}")).body["data"]]
@@ -276,7 +276,7 @@ async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nod
     await until(lambda: not former.leads)
     await queue.produce(*"cd")
     await queue.described(lag=2)
-    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.directory.group(queue.name)
+    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.coordinator.group(queue.name)
     states = group.states[queue.topic.topic_id]
     earlier = {"quorum_id": uuid.uuid4(), "log_epoch": former.leader_epoch, "epoch": states[0].epoch + 1}
     states[0] = structs.replace(states[0], next_offset=4, **earlier)
@@ -288,7 +288,7 @@ async def test_a_restored_state_gets_the_epoch_of_its_log_and_counts_one_more_de
     unfinished = [{"first_offset": 0, "count": 1, "delivery_count": 32_767}]
     body = {"partitions": [{"topic_name": queue.name, "partition_id": 0, "next_offset": 1, "unfinished": unfinished}]}
     assert 204 == (await nodes("POST", f"{queue.path}/offsets:restore", json=body)).status
-    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.directory.group(queue.name)
+    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.coordinator.group(queue.name)
     await until(lambda: group.states[queue.topic.topic_id][0].log_epoch >= 0)
     assert [("a", 32_767)] == deliveries(records := await queue.acquire())
     assert [200] == await queue.acknowledge("renew", records)
@@ -340,5 +340,5 @@ async def test_an_upgraded_offsets_topic_gets_small_segments(nodes):
     former = ConfigChange(name="segment.bytes", value=str(100 * 2**20))
     coordinator = nodes.cluster.members[nodes.coordinator(queue.name)].node
     await coordinator.admin(AlterConfigsRequest(name="__consumer_offsets", changes=(former,)), timeout_s=30)
-    await coordinator.shares.directory.watch()
+    await coordinator.shares.coordinator.watch()
     await until(lambda: node.image.topic("__consumer_offsets").configs["segment.bytes"] == str(2**20))

@@ -108,7 +108,7 @@ async def world(tmp_path_factory):
         made = World(api)
         await made.begin()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("broker.transactions.directory.ANSWER_WAIT_S", 60)  # for a busy machine
+            patch.setattr("broker.transactions.search.ANSWER_WAIT_S", 60)  # for a busy machine
             patch.setattr("broker.groups.share.group.ShareGroup.has_http_workers", lambda *_: False)
             yield made
 

@@ -169,14 +169,14 @@ async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api,
 
 async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, transactions, monkeypatch):
     await transactions.write(UNKNOWN_PRODUCER, "t")
-    ask = transactions.node.transaction_directory.unfinished_of
+    ask = transactions.node.transaction_search.unfinished_of
 
     async def ask_then_write(producer_ids):
         found = await ask(producer_ids)
         await transactions.write(UNKNOWN_PRODUCER, "t", sequence=1)
         return found
 
-    monkeypatch.setattr(transactions.node.transaction_directory, "unfinished_of", ask_then_write)
+    monkeypatch.setattr(transactions.node.transaction_search, "unfinished_of", ask_then_write)
     assert 409 == (await abort_orphan(api, UNKNOWN_PRODUCER)).status
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 

@@ -37,7 +37,7 @@ def revocations_forgotten_after_failover() -> Iterator[None]:
 
 @mutant("a converted group forgets what its classic members read", "G1", kind=GROUPS)
 def conversion_frees_partitions() -> Iterator[None]:
-    with patch.object(conversion, "Holding", lambda epoch, *_: holding.Holding(epoch, epoch)):
+    with patch.object(conversion, "CurrentAssignment", lambda epoch, *_: holding.CurrentAssignment(epoch, epoch)):
         yield
 
 

@@ -103,7 +103,7 @@ async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answ
         raise RefusedError(error.code, error.message) from None
 
 
-class TransactionDirectory:
+class TransactionSearch:
     """Used on the node's loop."""
 
     def __init__(self, node: NodeContext, host: TransactionHost, calls: BrokerCalls, authorizer: Authorizer) -> None:

@@ -30,8 +30,8 @@ from broker.shares.calls import (
     InspectedShare,
     InspectShares,
     OpenShare,
-    Progress,
     SaveShares,
+    ShareProgress,
 )
 from broker.shares.context import ShareContext
 from broker.steps import Pace
@@ -53,7 +53,7 @@ class PartitionView(NamedTuple):
 
     partition: SharedPartition
     state: ShareState
-    progress: Progress | None
+    progress: ShareProgress | None
     """None if its leader does not answer."""
 
     @property
@@ -77,7 +77,7 @@ class PartitionView(NamedTuple):
 Change = Callable[[ShareCoordinator, Now], Result]
 
 
-class ShareDirectory:
+class ShareCoordinatorDriver:
     """Used on the node's loop."""
 
     def __init__(self, context: ShareContext) -> None:
@@ -259,13 +259,13 @@ class ShareDirectory:
                     by_leader.setdefault(leader_id, []).append(share)
             await pace.pause_if_due()
         answers = await asyncio.gather(*(self._call(at, InspectShares(own)) for at, own in by_leader.items()))
-        found: dict[tuple[str, SharedPartition], Progress | None] = {}
+        found: dict[tuple[str, SharedPartition], ShareProgress | None] = {}
         for shares, answer in zip(by_leader.values(), answers, strict=True):
             found.update(zip(((one.group_id, one.partition) for one in shares), answer or (), strict=False))
         return await pace.collect(self._views(shard, group, found) for shard, group in groups)
 
     def _views(
-        self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], Progress | None]
+        self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], ShareProgress | None]
     ) -> list[PartitionView]:
         topics, now, views = self._context.node.image.topics, shard.now(), []
         for partition, state in group.partitions():

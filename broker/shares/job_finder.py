@@ -36,8 +36,8 @@ class Found(NamedTuple):
     end: int
 
 
-class Jobs:
-    """The jobs of one share partition. `has_changed` is set whenever the core has something new to store."""
+class JobFinder:
+    """Finds and locks the jobs of one share partition. `has_changed` is set when the core has something to store."""
 
     def __init__(self, core: SharePartition, replica: Replica, log: JobLog) -> None:
         self.core = core
