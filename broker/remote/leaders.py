@@ -21,6 +21,7 @@ from broker.remote.reads import gap_reason
 from broker.remote.repairs import Repairs
 from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
 from broker.replication.replica import Replica
+from broker.replication.unserved_clients import UNSERVED_MS
 from broker.steps import Pace, gather
 from kraft.background.backoff import pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
@@ -47,6 +48,9 @@ class Leaders:
         self._repairs = Repairs(context, index, self.uploads)
         self._tasks = tasks
         self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
+        self._uploads_count = 0
+        self._progress_s = context.now_s
+        """When an upload has last ended, or the first one has begun. A store that hangs makes none fail (H2)."""
         self._is_due = asyncio.Event()
         self._retention_due_s = context.now_s + min(TICK_S, context.node.config.log_retention_check_interval_ms / 1000)
         self._moving: asyncio.Task[None] | None = None
@@ -114,6 +118,9 @@ class Leaders:
 
     async def _upload(self, led: LedPartition) -> None:
         change, checks_done = None, led.checks_done
+        if not self._uploads_count:
+            self._progress_s = self._context.now_s
+        self._uploads_count += 1
         try:
             async with self._turns:
                 if self._ownership.is_owner and led.is_current and led.is_check_due:
@@ -134,6 +141,7 @@ class Leaders:
             return
         finally:
             led.upload = None
+            self._uploads_count, self._progress_s = self._uploads_count - 1, self._context.now_s
         if has_gap(led, led.stored) and led.stored.has_records:
             self._on_failure(led, gap_reason(led.log, led.stored))
             return
@@ -316,6 +324,8 @@ class Leaders:
         if failing:
             others = f" and {len(failing) - 1} more partitions are" if len(failing) > 1 else " is"
             found.append(f"{failing[0].log.name}{others} not stored: {failing[0].failure}")
+        if self._uploads_count and self._context.now_s - self._progress_s >= UNSERVED_MS / 1000:
+            found.append("no upload has ended for over a minute: the store hangs, or is too slow")
         if losses := [led.loss for led in self.partitions.values() if led.loss is not None and led.has_lost_records]:
             more = f"{len(losses)} partitions have lost records; " if len(losses) > 1 else ""
             found.append(more + losses[0].reason)

@@ -122,9 +122,20 @@ class StoredReads:
         if download is None and len(self._downloads) < DOWNLOADS_MAX:
             download = self._start(source, offset, _Download(wanted.log, wanted.on_download, 1))
         if download is not None:
+            self._watch(source, offset, download)
             download.asked_s = self._context.now_s
             if download.failure is not None:
                 raise StoreUnavailableError(wanted.log.name, download.failure)
+
+    def _watch(self, source: Source, offset: int, download: _Download) -> None:
+        """Have health report a download that a reader waits for, if it does not end. It may never fail either (H2)."""
+        node, name = self._context.node, download.log.name
+        node.unserved.on_stall(
+            f"store of {name}",
+            f"the store does not deliver the older records of {name}: it hangs, or is too slow",
+            lambda: self._downloads.get((source, offset)) is download,
+            since_ms=node.clock.monotonic_ms(),
+        )
 
     def _read_ahead(self, chunk: Chunk, wanted: StoredRead) -> None:
         """Only with budget to spare, so that it delays no reader that waits."""

@@ -7,8 +7,9 @@ import time
 import pytest
 
 from archive.folder_store import FolderStore
-from broker.remote import chunks
-from broker.replication import replica
+from broker.remote import chunks, leaders
+from broker.remote.uploads import Uploads
+from broker.replication import replica, unserved_clients
 from tests.api.kafka.messages import fetch
 from tests.copying.sites import records
 from tests.remote.sites import TIERED, stored_site
@@ -158,9 +159,31 @@ async def test_a_download_outlives_the_fetches_that_wait_for_it(site, monkeypatc
     empty = await (await site.kafka()).ask(ApiKey.FETCH, fetch(topic.topic_id, 0, max_wait_ms=10, min_bytes=1))
     assert (0, b"") == (empty.responses[0].partitions[0].error_code, bytes(empty.responses[0].partitions[0].records))
     assert "slow" in (await site.http("GET", "/topics/t/partitions/0/records?offset=0", status=503))["message"]
+    monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
+    assert any("does not deliver the older records of t-0" in reason for reason in site.node.health().reasons), "H2"
     may_answer.set()
     await until(lambda: not site.node.remote.service.reads._downloads)
     assert site.replica().fetch_now(0, max_bytes=1).slice.data
+    assert site.node.unserved.reasons(site.node.clock.monotonic_ms()) == []
+
+
+async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(site, monkeypatch):
+    await site.create(**TIERED)
+    next_manifest, may_answer = Uploads.next_manifest, asyncio.Event()
+
+    async def upload_slowly(*arguments):
+        await may_answer.wait()
+        return await next_manifest(*arguments)
+
+    def is_reported():
+        return any("no upload has ended" in reason for reason in site.node.remote.service.report().troubles)
+
+    monkeypatch.setattr(Uploads, "next_manifest", upload_slowly)
+    monkeypatch.setattr(leaders, "UNSERVED_MS", 0)
+    await site.fill(20)
+    await until(is_reported)
+    may_answer.set()
+    await until(lambda: not is_reported())
 
 
 async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path, folder, monkeypatch):
