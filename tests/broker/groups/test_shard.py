@@ -65,6 +65,9 @@ class LogInMemory:
                 return SimpleNamespace(slice=LogSlice(bytes(buffer), offset, batches[-1].next_offset))
         raise AssertionError(offset)
 
+    def note_uncommitted(self, last_offset: int, *, waited_ms: float) -> None:
+        """A real replica remembers this for the health of its node."""
+
 
 class Driven:
     """A shard and its log."""
