@@ -1,4 +1,4 @@
-"""Finds a copy's objects again when the manifest or the page that lists them is missing or damaged.
+"""Finds a copy's objects again when the manifest or the page that lists them is missing or damaged (R4).
 
 The head of each object names its offsets, and a checkpoint or the metadata says where the copy ends. So the objects can
 be chained backwards from that end. The partition's folder may also have objects of failed attempts and of earlier

@@ -181,7 +181,7 @@ async def test_a_missing_right_is_named_at_once(bucket):
     assert 4 == len(bucket.requests)
 
 
-async def test_a_panic_of_the_library_is_a_failure_of_the_store(bucket):
+async def test_r4_a_panic_of_the_library_is_a_failure_of_the_store(bucket):
     # The library panics when the answer to a deletion names a key that it has not sent.
     unsent = "<Error><Key>other</Key><Code>Odd</Code><Message>odd</Message></Error>"
     bucket.answers = [web.Response(text=f"<DeleteResult>{unsent}</DeleteResult>")]

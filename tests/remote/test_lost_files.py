@@ -211,6 +211,8 @@ def test_r2_a_chain_takes_the_newest_copy_and_does_not_guess_between_histories()
     assert ["fresh end"] == names(*fresh, candidate("other history", 0, 10, 1, 3))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_slow_store_frees_the_disk_later_and_delays_no_trim(site, kraft, monkeypatch):
     written = await fill(site, 40)
     listing, may_answer, waiting = FolderStore.list, asyncio.Event(), []
