@@ -294,8 +294,8 @@ async def test_a_new_coordinator_has_members_and_states_and_forgets_deleted_topi
     assert [(1, 1)] == await offsets(member)
     await node("DELETE", f"{C}/topics/{queue.name}")
     await member.wait_for(0)
-    await broker.shares.coordinator_driver.watch()
-    assert {} == broker.shares.coordinator_driver.group(queue.name).states
+    await broker.shares.coordinator.watch()
+    assert {} == broker.shares.coordinator.group(queue.name).states
 
 
 async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
