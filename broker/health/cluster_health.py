@@ -2,6 +2,9 @@
 
 Pure. The states are Kafka's: leaderless (offline), under-replicated, under or at `min.insync.replicas`, reassigning. A
 replica that is being added does not count as missing.
+
+Invariant (H3): a command that a reason advises stands in backticks and helps as it is written.
+The fault campaigns run it.
 """
 
 from collections.abc import Iterable, Mapping

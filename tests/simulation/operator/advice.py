@@ -1,4 +1,4 @@
-"""An operator who reads the readiness and health of all nodes, and does what they advise, and nothing else."""
+"""An operator who reads the readiness and health of all nodes, and does what they advise, and nothing else (H3)."""
 
 import contextlib
 from collections import Counter
