@@ -9,6 +9,8 @@
                     without it namespaces where they can be had
 --think-ms N        the pause between two requests of a plain producer, 10 by default: more on a busy machine
 --tiered            the topics are stored, their records leave the disks within seconds, and the store fails too
+--everything        other rounds: all features work on the same topics of three nodes, and the operator does two or
+                    three of the manual's recipes. --list names them, and --only gives each round these, in this order
 --keep FOLDER       put the nodes' folders and histories there and leave them; without it they go, unless something
                     was found
 """
@@ -25,6 +27,7 @@ import tempfile
 import time
 import traceback
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,6 +35,7 @@ from tests.faults import fault_kinds, network_choice
 from tests.faults.battlefield import Battlefield, calls_can_fail
 from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
+from tests.faults.everything import rounds as everything_rounds
 from tests.faults.fault_kinds import KINDS, NOTHING, STORE, Strike
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import save
@@ -235,54 +239,76 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--network", choices=network_choice.KINDS)
     parser.add_argument("--think-ms", type=float, default=THINK_MS)
     parser.add_argument("--tiered", action="store_true")
+    parser.add_argument("--everything", action="store_true")
     parser.add_argument("--keep", type=Path, metavar="FOLDER")
     parser.add_argument("--list", action="store_true", help="name the kinds and end")
     options = parser.parse_args()
+    if options.everything and (options.tiered or options.network or (options.nodes, options.think_ms) != (3, THINK_MS)):
+        parser.error("--everything has its own cluster: leave out --nodes, --network, --think-ms and --tiered")
+    options.kinds = kinds = everything_rounds.SUMMARIES if options.everything else SUMMARIES
     left_out = operator_rounds.KIND if options.tiered else STORE
-    options.names = options.only.split(",") if options.only else [name for name in SUMMARIES if name != left_out]
-    if unknown := set(options.names) - SUMMARIES.keys():
-        parser.error(f"--only: there is no {', '.join(sorted(unknown))}; there are {', '.join(SUMMARIES)}")
+    options.names = options.only.split(",") if options.only else [name for name in kinds if name != left_out]
+    if unknown := set(options.names) - kinds.keys():
+        parser.error(f"--only: there is no {', '.join(sorted(unknown))}; there are {', '.join(kinds)}")
     return options
 
 
 def main() -> int:
     options = parse()
     if options.list:
-        for name, summary in SUMMARIES.items():
-            say(f"{name:14} {summary}")
+        for name, summary in options.kinds.items():
+            say(f"{name:18} {summary}")
         return 0
     bring_loopback_up()
     signal.signal(signal.SIGINT, signal.default_int_handler)  # even if the parent process ignores it
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    seed = random.randrange(2**32) if options.seed is None else options.seed
+    only = f" --only {options.only}" if options.only else ""
+    if options.everything:
+        say(f"seed {seed} (again: scripts/faults --everything --minutes {options.minutes:g} --seed {seed}{only})")
+        return run_in_folder(options.keep, lambda directory: run_everything(options, seed, directory))
     try:
         network = network_choice.choose(options.network)
     except NoNamespacesError as error:
         say(f"--network namespaces: {error}")
         return 2
-    seed = random.randrange(2**32) if options.seed is None else options.seed
     can_fail_calls = calls_can_fail()
     names = [name for name in options.names if can_fail_calls or not fault_kinds.needs_compiler(name)]
     again = f"scripts/faults --minutes {options.minutes:g} --seed {seed} --nodes {options.nodes}"
     again += f" --network {network.kind} --think-ms {options.think_ms:g}{' --tiered' * options.tiered}"
-    say(f"seed {seed} (again: {again}{f' --only {options.only}' if options.only else ''})")
+    say(f"seed {seed} (again: {again}{only})")
     say(f"network between the nodes: {network.kind}: {network.why}")
     if len(names) < len(options.names):
         say(f"no C compiler here: without {', '.join(sorted(set(options.names) - set(names)))}")
-    directory = options.keep or Path(tempfile.mkdtemp(prefix="kraft-faults-"))
+    return run_in_folder(options.keep, lambda directory: run_all(options, names, seed, directory, network))
+
+
+def run_in_folder(keep: Path | None, run_campaign: Callable[[Path], list[Violation]]) -> int:
+    """Returns the exit code. A temporary folder stays only if something was found."""
+    directory = keep.absolute() if keep else Path(tempfile.mkdtemp(prefix="kraft-faults-"))
     directory.mkdir(parents=True, exist_ok=True)
     is_clean = False
     try:
-        is_clean = not run_all(options, names, seed, directory, network)
+        is_clean = not run_campaign(directory)
     except (KeyboardInterrupt, SystemExit):
         say("interrupted: all nodes are stopped")
         is_clean = True
         return 130
     finally:
-        if is_clean and options.keep is None:
+        if is_clean and keep is None:
             shutil.rmtree(directory, ignore_errors=True)
         elif not is_clean:
             say(f"the nodes' folders, logs and histories: {directory}")
     return int(not is_clean)
+
+
+def run_everything(options: argparse.Namespace, seed: int, directory: Path) -> list[Violation]:
+    campaign = everything_rounds.EverythingCampaign(seed, directory, say, options.names if options.only else ())
+    try:
+        campaign.run(options.minutes)
+    finally:
+        show_findings(campaign.counts, campaign.violations)
+    return campaign.violations
 
 
 def run_all(

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from tests.faults.history import Creation, Final, Outcome, Poll, Send
-from tests.faults.record_batches import NO_PRODUCER, Producer, decode, encode
+from tests.faults.record_batches import NO_PRODUCER, Producer, Serializer, decode, encode, without_key
 
 RECORD_BATCH = "application/vnd.kafka.recordbatch"
 TOPICS = "/v3/clusters/-/topics"
@@ -98,6 +98,7 @@ class Client:
         acks: str = "all",
         timeout_ms: int = 5000,
         producer: Producer = NO_PRODUCER,
+        serialize: Serializer = without_key,
     ) -> tuple[Send, Answer | None]:
         """Send one record batch; returns the outcome, and the answer if there was one."""
         began_s = time.monotonic()
@@ -105,7 +106,7 @@ class Client:
         answer: Answer | None = None
         offsets: tuple[int, ...] = ()
         try:
-            batch = encode(values, timestamp_ms=int(time.time() * 1000), producer=producer)
+            batch = encode(values, timestamp_ms=int(time.time() * 1000), producer=producer, serialize=serialize)
             answer = self.request("POST", path, batch, {"Content-Type": RECORD_BATCH})
             outcome = Outcome.ACKNOWLEDGED if answer.status == 200 else _outcome_of(answer.json())
         except NotSentError:

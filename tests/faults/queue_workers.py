@@ -48,12 +48,16 @@ def check_jobs(
 
 
 class QueueWorkers(ClientThreads):
+    workers = WORKERS
+    pause_s = 0.2
+
     def __init__(self, nodes: Sequence[Node], topic: str, chance: random.Random) -> None:
         super().__init__(chance)
         self.dead_letters = f"dlq.{topic}"
         self.counts = Counter[str]()
         self._nodes = nodes
         self._topic = topic
+        self._topics = [topic]
         self._path = f"/v3/clusters/-/share-groups/{topic}"
         self._jobs = defaultdict[Place, Job](Job)
 
@@ -61,7 +65,7 @@ class QueueWorkers(ClientThreads):
         """The group and its dead letters are made before any fault."""
         with self._nodes[0].client() as client:
             Deadline(HEALED_S).wait_until(lambda: self._acquire(client) is not None, "the share group is made")
-        self._begin_reader(self._work, WORKERS)
+        self._begin_reader(self._work, self.workers)
 
     def _post(self, client: Client, action: str, document: object) -> Any:
         try:
@@ -71,19 +75,22 @@ class QueueWorkers(ClientThreads):
         assert answer.status in {200, 207, 404, 503, 507}, (answer.status, answer.body[:500])
         return answer.json() if answer.status < 300 else None
 
+    def _job_of(self, record: Any) -> Job:
+        return self._jobs[record["partition_id"], record["offset"]]
+
     def _acquire(self, client: Client) -> list[Any] | None:
         asked_s = time.monotonic()
-        wanted = {"topics": [self._topic], "max_records": 200, "timeout": 500, "lock_ms": LOCK_MS}
+        wanted = {"topics": self._topics, "max_records": 200, "timeout": 500, "lock_ms": LOCK_MS}
         if (answer := self._post(client, "acquire", wanted)) is None:
             return None
         for record in answer["records"]:
-            job = self._jobs[record["partition_id"], record["offset"]]
+            job = self._job_of(record)
             job.last_asked_s = max(job.last_asked_s, asked_s)
             self.counts["jobs" if record["delivery_count"] == 1 else "jobs that came again"] += 1
         return answer["records"]
 
     def _work(self, _: str, chance: random.Random) -> None:
-        while not self._has_read_all.wait(0.2):
+        while not self._has_read_all.wait(self.pause_s):
             with chance.choice(self._nodes).client(timeout_s=20) as client:
                 records = self._acquire(client) or []
                 verdicts = chance.choices([*VERDICTS], [*VERDICTS.values()], k=len(records))
@@ -96,7 +103,7 @@ class QueueWorkers(ClientThreads):
     def _acknowledge(self, client: Client, judged: list[tuple[str, Any]]) -> None:
         document, ending = defaultdict[str, list[str]](list), {}
         for verdict, record in judged:
-            job = self._jobs[record["partition_id"], record["offset"]]
+            job = self._job_of(record)
             job.was_accepted |= verdict == "accept"
             document[verdict].append(record["receipt"])
             if verdict in {"accept", "reject"}:

@@ -4,7 +4,7 @@ Raises ValueError if the CRC, magic or offsets of a batch are wrong.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -45,6 +45,14 @@ class Producer(NamedTuple):
 NO_PRODUCER = Producer()
 
 
+Serializer = Callable[[str], tuple[bytes | None, bytes]]
+"""Gives the key and the value of the record for a text."""
+
+
+def without_key(text: str) -> tuple[None, bytes]:
+    return None, text.encode()
+
+
 class Record(NamedTuple):
     offset: int
     key: bytes | None
@@ -69,12 +77,14 @@ def encode(
     producer: Producer = NO_PRODUCER,
     attributes: int = 0,
     key: bytes | None = None,
+    serialize: Serializer = without_key,
 ) -> bytes:
-    """Encode an uncompressed batch of records that all have the same key, or none."""
+    """Encode an uncompressed batch; `key`, if it is given, is that of all its records."""
     records = bytearray()
-    key_field = varint(-1) if key is None else varint(len(key)) + key
     for index, value in enumerate(values):
-        content = value.encode()
+        own_key, content = serialize(value)
+        own_key = own_key if key is None else key
+        key_field = varint(-1) if own_key is None else varint(len(own_key)) + own_key
         body = b"\0" + varint(0) + varint(index) + key_field + varint(len(content)) + content + varint(0)
         records += varint(len(body)) + body
     count = len(values)

@@ -14,6 +14,7 @@ from enum import Enum, auto
 from random import Random
 
 from tests.faults.harness import Node, kafka_servers
+from tests.faults.record_batches import Serializer, without_key
 from tests.faults.transactions.history import Ending, Event, Position, Progress, Transaction, Write
 from tests.faults.transactions.kafka_requests import RETRY_S, KafkaRequests, StepError
 from tests.faults.transactions.producers import LibrdkafkaProducer, ProducerContext, RawProducer
@@ -53,6 +54,7 @@ class WriterContext:
     history: list[Event]
     counts: Counter[str] = field(default_factory=Counter)
     """The errors that clients got, and other events that show what a run has covered."""
+    serialize: Serializer = without_key
 
     def add_writes(self, transaction: Transaction, chance: Random, *, is_fenced: bool = False) -> list[Write]:
         """Draw some records for one to three partitions."""
@@ -158,7 +160,7 @@ class Application:
     def _new_producer(self) -> LibrdkafkaProducer | RawProducer:
         shared = self._context
         context = ProducerContext(
-            kafka_servers(shared.nodes), self._requests, shared.topic, shared.source, self._chance
+            kafka_servers(shared.nodes), self._requests, shared.topic, shared.source, self._chance, shared.serialize
         )
         self._position(is_stable=False)  # the predecessor may have left a pending offset
         self._timeout_s = self._chance.choice((SHORT_TIMEOUT_S, LONG_TIMEOUT_S))

@@ -25,7 +25,7 @@ from kio.schema.txn_offset_commit.v5.request import (
     TxnOffsetCommitRequestTopic,
 )
 
-from tests.faults.record_batches import TRANSACTIONAL, Producer, encode
+from tests.faults.record_batches import TRANSACTIONAL, Producer, Serializer, encode, without_key
 from tests.faults.transactions.history import Progress, Write
 from tests.faults.transactions.kafka_requests import (
     ANSWER_S,
@@ -52,6 +52,7 @@ class ProducerContext:
     topic: str
     source: str
     chance: random.Random
+    serialize: Serializer = without_key
 
 
 class LibrdkafkaProducer:
@@ -82,7 +83,8 @@ class LibrdkafkaProducer:
         with _as_step():
             for one in writes:
                 report = functools.partial(on_delivery, one)
-                self._producer.produce(self._context.topic, one.value, partition=one.partition, on_delivery=report)
+                key, value = self._context.serialize(one.value)
+                self._producer.produce(self._context.topic, value, key, partition=one.partition, on_delivery=report)
             if self._producer.flush(PATIENCE_S) or errors:
                 raise StepError(errors[0] if errors else "no delivery report")
 
@@ -186,7 +188,8 @@ class RawProducer:
     def _produce(self, partition: int, writes: list[Write]) -> None:
         topic, producer = self._context.topic, self._producer._replace(base_sequence=self._sequences[partition])
         values = tuple(write.value for write in writes)
-        batch = encode(values, timestamp_ms=int(time.time() * 1000), producer=producer, attributes=TRANSACTIONAL)
+        now_ms, serialize = int(time.time() * 1000), self._context.serialize
+        batch = encode(values, timestamp_ms=now_ms, producer=producer, attributes=TRANSACTIONAL, serialize=serialize)
         data = TopicProduceData(name=topic, partition_data=(PartitionProduceData(index=partition, records=batch),))
         timeout = timedelta(seconds=ANSWER_S - 1)
         request = ProduceRequest(transactional_id=self._id, acks=-1, timeout=timeout, topic_data=(data,))

@@ -1,0 +1,260 @@
+"""Judges a round of `scripts/faults --everything` by what each reader got, and by what health said (H1 to H3).
+
+It shares no code with Kraft. A destructive step may take records out of a log, so most rules compare two moments only
+if no such step lies between them. `test_everything_checker.py` plants each defect.
+"""
+
+import sys
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import combinations
+from math import inf
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.faults.checker import Violation
+from tests.faults.everything.evidence import STATE, Delivery, Evidence, Logs, Survey, key_of, load, texts_of
+from tests.faults.history import Outcome
+from tests.faults.queue_workers import check_jobs
+
+SILENCE_MAX_S = 75.0
+"""The minute of H2, and the time that a node's report needs to reach the others."""
+
+
+class Sighting(NamedTuple):
+    """At some moment between these times the partition had this committed record."""
+
+    partition: str
+    offset: int | None
+    text: str
+    began_s: float
+    ended_s: float
+
+
+class _Facts:
+    """The evidence, indexed."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self.evidence = evidence
+        self.sent_s = {text: send.began_s for send in evidence.sends for text in send.values}
+        self.refused = {text for send in evidence.sends if send.outcome is Outcome.REFUSED for text in send.values}
+        self.sightings = [
+            Sighting(send.partition, send.offsets[index] if send.offsets else None, text, send.began_s, send.ended_s)
+            for send in evidence.sends
+            if send.outcome is Outcome.ACKNOWLEDGED
+            for index, text in enumerate(send.values)
+        ]
+        self.sightings += [
+            Sighting(partition, offset, text, survey.began_s, survey.ended_s)
+            for survey in evidence.surveys
+            for partition, log in survey.logs.items()
+            for offset, text in log.items()
+        ]
+        # A client may keep a fetched record for any time before it hands it out, so only the send bounds the moment.
+        self.sightings += [
+            Sighting(got.partition, got.offset, got.text, self.sent_s.get(got.text, -inf), got.at_s)
+            for got in evidence.deliveries
+        ]
+
+    def is_calm(self, began_s: float, ended_s: float) -> bool:
+        """Whether no destructive step overlaps this time."""
+        return not any(step.began_s <= ended_s and began_s <= step.ended_s for step in self.evidence.steps)
+
+    def missing_from(self, logs: Logs, at_s: float) -> list[Sighting]:
+        """The records that were committed at that time, with no destructive step since, and are not in the logs."""
+        texts = texts_of(logs)
+        newest = {(partition, key_of(log[at])): at for partition, log in logs.items() for at in sorted(log)}
+
+        def is_there(seen: Sighting) -> bool:
+            if seen.text in texts:
+                return seen.offset is None or logs[seen.partition].get(seen.offset) == seen.text
+            return _is_replaced(seen, newest)
+
+        earlier = (seen for seen in self.sightings if seen.ended_s < at_s and not is_there(seen))
+        return [seen for seen in earlier if self.is_calm(seen.began_s, at_s)]
+
+
+def check(evidence: Evidence) -> list[Violation]:
+    facts = _Facts(evidence)
+    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _copies, _schemas, _health)
+    return [violation for rule in rules for violation in rule(facts)]
+
+
+def _may_be_compacted(seen: Sighting) -> bool:
+    return seen.partition.startswith(STATE) and key_of(seen.text) != seen.text
+
+
+def _is_replaced(seen: Sighting, newest: Mapping[tuple[str, str], int]) -> bool:
+    """`newest` has the highest offset by partition and key."""
+    return _may_be_compacted(seen) and newest.get((seen.partition, key_of(seen.text)), -1) > (seen.offset or 0)
+
+
+def _report(name: str, what: str, records: Collection[Sighting]) -> Iterator[Violation]:
+    """One violation for each partition that has some of the records."""
+    for partition in sorted({seen.partition for seen in records}):
+        places = sorted({(seen.offset or 0, seen.text) for seen in records if seen.partition == partition})
+        yield Violation(name, partition, f"{what}: {len(places)} records, from {places[0]} to {places[-1]}")
+
+
+def _writes(facts: _Facts) -> Iterator[Violation]:
+    """S1, S12: what was committed after the last destructive step is served, and only once."""
+    for survey in facts.evidence.surveys:
+        missing = facts.missing_from(survey.logs, survey.began_s)
+        yield from _report("lost-write", f"not served after {survey.after}", missing)
+        for partition, log in survey.logs.items():
+            last = {text: offset for offset, text in log.items()}
+            twice = [
+                Sighting(partition, offset, text, 0, 0)
+                for offset, text in log.items()
+                # A producer that repeats a batch over a destructive step may reach a log that has forgotten it.
+                if last[text] != offset and facts.is_calm(facts.sent_s.get(text, inf), survey.ended_s)
+            ]
+            yield from _report("duplicate", f"served twice after {survey.after}", twice)
+
+
+def unread(deliveries: Iterable[Delivery], reader: str, survey: Survey, partitions: Iterable[str]) -> list[Sighting]:
+    """The records of the survey that the reader has not got."""
+    own = [got for got in deliveries if got.reader == reader]
+    texts = {got.text for got in own}
+    # The cleaner may have removed a record between the survey and the reader's fetch, which then got its successor.
+    newest = {(got.partition, key_of(got.text)): got.offset for got in own}
+    served = (Sighting(name, *record, 0, 0) for name in partitions for record in survey.logs[name].items())
+    return [seen for seen in served if seen.text not in texts and not _is_replaced(seen, newest)]
+
+
+def _readers(facts: _Facts) -> Iterator[Violation]:
+    """Every record that is served reaches every group and the queue, whenever it was written."""
+    for due in facts.evidence.dues:
+        survey = facts.evidence.surveys[due.survey]
+        deliveries = [got for got in facts.evidence.deliveries if got.at_s <= due.at_s]
+        skipped = unread(deliveries, due.reader, survey, due.partitions)
+        yield from _report("skipped", f"{due.reader} never got what is served after {survey.after}", skipped)
+
+
+def _offsets(facts: _Facts) -> Iterator[Violation]:
+    """An offset changes its record only in a destructive step; `_losses` asks where the old record is then."""
+    by_place = defaultdict[tuple[str, int], list[Sighting]](list)
+    for seen in facts.sightings:
+        if seen.offset is not None:
+            by_place[seen.partition, seen.offset].append(seen)
+    changed = [
+        first
+        for sightings in by_place.values()
+        for first, second in combinations(sightings, 2)
+        if first.text != second.text
+        and facts.is_calm(min(first.began_s, second.began_s), max(first.ended_s, second.ended_s))
+    ]
+    yield from _report("changed-offset", "their offsets had other records too, with no step between", changed)
+
+
+def _losses(facts: _Facts) -> Iterator[Violation]:
+    """S21, H1: a record that is no longer served is set aside, unless the operator removed it, and health says so."""
+    given_up: set[str] = set()
+    for survey in facts.evidence.surveys:
+        removals = [removal for removal in facts.evidence.removals if removal.at_s < survey.began_s]
+        removed = set().union(*(removal.texts for removal in removals))
+        unknowable = set().union(*(removal.texts for removal in removals if not removal.needs_notice))
+        unserved = _unserved(facts, survey)
+        deleted = [seen for seen in unserved if seen.text not in removed and seen.text not in survey.set_aside]
+        yield from _report("deleted", f"neither served nor set aside after {survey.after}", deleted)
+        unnoticed = [
+            seen
+            for seen in unserved
+            if seen.text not in given_up and seen.text not in unknowable and not _has_notice(survey, seen)
+        ]
+        yield from _report("unnoticed-loss", f"given up in {survey.after}, and health has no notice", unnoticed)
+        given_up = {seen.text for seen in unserved}
+
+
+def _unserved(facts: _Facts, survey: Survey) -> list[Sighting]:
+    served = texts_of(survey.logs)
+
+    def may_be_aborted(seen: Sighting) -> bool:
+        """A transaction whose marker was given up is aborted: its records stay in the log, and readers pass them."""
+        log = survey.logs[seen.partition]
+        return seen.text in facts.evidence.transactional and seen.offset not in log
+
+    earlier = (seen for seen in facts.sightings if seen.ended_s < survey.began_s and seen.text not in served)
+    return [seen for seen in earlier if not _may_be_compacted(seen) and not may_be_aborted(seen)]
+
+
+def _has_notice(survey: Survey, seen: Sighting) -> bool:
+    topic = seen.partition.rpartition("-")[0]
+    return any(
+        topic in notice or (seen.text in survey.set_aside and "set aside" in notice) for notice in survey.notices
+    )
+
+
+def _isolation(facts: _Facts) -> Iterator[Violation]:
+    """T1: no reader gets a record that was refused, or whose transaction was aborted."""
+    read = [
+        seen
+        for seen in facts.sightings
+        if seen.text in facts.refused and facts.is_calm(facts.sent_s[seen.text], seen.ended_s)
+    ]
+    yield from _report("aborted-read", "read, although they were refused or aborted", read)
+
+
+def _jobs(facts: _Facts) -> Iterator[Violation]:
+    """Q1, Q2, for the records that were written after the last destructive step."""
+    evidence = facts.evidence
+    if evidence.dead_letters is None:
+        return
+    calm = {text for text, sent_s in facts.sent_s.items() if facts.is_calm(sent_s, inf)}
+    jobs = {text: job for text, job in evidence.jobs.items() if text in calm}
+    written = {text for text in texts_of(evidence.surveys[-1].logs) & calm if key_of(text) == text}
+    for name, what in check_jobs(jobs, written, evidence.dead_letters, 0):
+        yield Violation(name, "the queue", what)
+
+
+def _copies(facts: _Facts) -> Iterator[Violation]:
+    """R5, M1: a backup or a mirror that ended with 0 has the committed records at their offsets, and no others."""
+    for copy in facts.evidence.copies:
+        if copy.failure:
+            yield Violation(f"broken-{copy.kind}", "-", f"{copy.name}: {copy.failure}")
+            continue
+        yield from _report(f"incomplete-{copy.kind}", f"{copy.name} lacks", facts.missing_from(copy.logs, copy.began_s))
+        # The survey before the command shows the history that the cluster had then, up to each log's last record.
+        survey = next((survey for survey in facts.evidence.surveys[::-1] if survey.began_s <= copy.began_s), None)
+        history = survey.logs if survey is not None and facts.is_calm(survey.began_s, copy.began_s) else {}
+        served = texts_of(history)
+        copied = (Sighting(partition, *record, 0, 0) for partition, log in copy.logs.items() for record in log.items())
+        foreign = [
+            seen
+            for seen in copied
+            if seen.text not in served
+            and (
+                (seen.text in facts.refused and facts.is_calm(facts.sent_s[seen.text], copy.began_s))
+                or (seen.offset <= max(history.get(seen.partition, ()), default=-1) and not _may_be_compacted(seen))
+            )
+        ]
+        yield from _report(f"joined-{copy.kind}", f"{copy.name} has what the cluster did not serve", foreign)
+
+
+def _schemas(facts: _Facts) -> Iterator[Violation]:
+    """C1: an id names one schema, within the limits that the manual states."""
+    evidence = facts.evidence
+    reuses = [step for step in evidence.steps if step.may_reuse_schema_ids]
+    for first, second in combinations(evidence.registrations, 2):
+        is_excused = any(first.began_s <= step.ended_s and step.began_s <= second.ended_s for step in reuses)
+        if first.schema_id == second.schema_id and first.schema != second.schema and not is_excused:
+            yield Violation("reused-schema-id", "the registry", f"{first.schema_id}: {first.schema}, {second.schema}")
+    for known in evidence.registrations if evidence.schemas is not None else ():
+        if facts.is_calm(known.began_s, inf) and evidence.schemas.get(known.schema_id) != known.schema:
+            yield Violation("lost-schema", "the registry", f"{known.schema_id} no longer names {known.schema}")
+
+
+def _health(facts: _Facts) -> Iterator[Violation]:
+    """H2, H3: a cluster that serves no waiting client for a minute is not well, and its advice helps."""
+    for wait in facts.evidence.waits:
+        if late_s := [at_s - wait.began_s for at_s in wait.well_at_s if at_s - wait.began_s > SILENCE_MAX_S]:
+            yield Violation("silent-stall", "health", f"all was well after {late_s[-1]:.0f} s without: {wait.what}")
+    for advice in facts.evidence.advice:
+        what = f"`{advice.command}` did not end the reason {advice.reason!r}; it said: {advice.output}"
+        yield Violation("useless-advice", "health", what)
+
+
+if __name__ == "__main__":
+    violations = check(load(Path(sys.argv[1])))
+    sys.stdout.writelines(f"{violation.name} in {violation.partition}: {violation.what}\n" for violation in violations)
+    sys.exit(bool(violations))

@@ -1,0 +1,344 @@
+"""The manual's recipes as the operator does them, while the applications go on.
+
+Each begins in a well cluster, and ends when its nodes run again. What health advises then is the advisor's work.
+"""
+
+import contextlib
+import re
+import shutil
+import signal
+import time
+from collections.abc import Callable, Iterator
+from uuid import uuid4
+
+from tests.faults.everything import commands
+from tests.faults.everything.clients import QUEUE, Group
+from tests.faults.everything.evidence import STATE, TOPICS
+from tests.faults.everything.world import AHEAD, GROUPS, WRITERS, World
+from tests.faults.harness import Cluster, Node
+from tests.faults.history import Outcome, Send
+from tests.faults.operator import backups
+from tests.faults.store import store_down
+from tests.faults.transactions.history import Write
+from tests.faults.transactions.kafka_requests import KafkaRequests, StepError
+from tests.faults.transactions.producers import LibrdkafkaProducer, ProducerContext
+from tests.waiting import wait_until
+from wire.identifiers import uuid_from_text, uuid_to_text
+
+FORMAT = ("--format",)
+FULL_DISK = "\nlog.dir.reserved.bytes=900000000000000\n"
+"""A reserve that no disk has: the node takes no records, but still the commits of groups."""
+
+
+def _write_a_while(world: World) -> None:
+    """The store gets some records, and the disks some more, which the groups read and commit."""
+    world.go_on()
+    world.advisor.run("backup")
+    world.go_on()
+    if not world.advisor.down:
+        world.wait_well()
+    time.sleep(2)  # sleeps: the groups commit every second
+
+
+def _have_a_copy(world: World) -> None:
+    if not world.copy:
+        world.copy_directories()
+    _write_a_while(world)
+
+
+@contextlib.contextmanager
+def _configured(node: Node, change: Callable[[str], str]) -> Iterator[None]:
+    """The node's next starts read a changed file."""
+    settings = node.config_file.read_text()
+    node.config_file.write_text(change(settings))
+    yield
+    node.config_file.write_text(settings)
+
+
+# --- docs/operations.md and docs/hosts.md -----------------------------------------------------------------------------
+
+
+def killed(world: World) -> None:
+    """One machine or all die, and start again."""
+    victims = world.chance.choice((world.nodes, [world.chance.choice(world.nodes)]))
+    world.pause(AHEAD)
+    world.advisor.down.update(victims)
+    for node in victims:
+        node.kill()
+    if world.advisor.running:
+        world.go_on()
+    world.start(*victims)
+
+
+def new_disk(world: World) -> None:
+    """A node gets an empty disk."""
+    world.stop(node := world.chance.choice(world.nodes))
+    with world.removing():
+        backups.wipe(node)
+    world.go_on()
+    world.start(node, options=FORMAT)
+
+
+def lost_majority(world: World) -> None:
+    """Two of three nodes are lost while the third lags, and return after the recovery, with their disks or without."""
+    survivor, *lost = world.chance.sample(world.nodes, len(world.nodes))
+    world.stop(survivor)
+    with _configured(survivor, lambda settings: settings + FULL_DISK):
+        if world.chance.random() < 0.7:
+            world.start(survivor)
+            world.advisor.wait(lambda: _has_the_commits(world, survivor), "the survivor has the groups' commits")
+        world.resume(AHEAD)
+        world.go_on()
+        time.sleep(2)  # sleeps: the groups commit every second
+        world.pause(AHEAD)
+        world.advisor.down.update(world.nodes)
+        for node in (*lost, survivor):
+            node.kill()
+    world.start(survivor)
+    world.advisor.facts.add("nodes are lost")
+    world.wait_ready()
+    world.advisor.facts.clear()
+    _require_a_group_to_read(world)
+    if world.chance.random() < 0.5:
+        with world.removing():
+            for node in lost:
+                backups.wipe(node)
+    world.start(*lost, options=FORMAT)
+
+
+def _has_the_commits(world: World, node: Node) -> bool:
+    if not node.is_ready():
+        return False
+    rows = node.ask("/v3/clusters/-/partitions?topic=__consumer_offsets")["data"]
+    return all(node.node_id in row["in_sync_replica_ids"] for row in rows)
+
+
+def _require_a_group_to_read(world: World) -> None:
+    """The manual promises that consumers go on at once, before any other node is there."""
+    name = f"newcomer-{next(world.shared.numbers)}"
+    group = Group(world.shared, name, world.chance.choice(GROUPS[:2]), world.chance)
+    try:
+        world.advisor.wait_for_service(lambda: world.shared.got[name], "a group reads at the survivor")
+    except BaseException:
+        group.abandon()
+        raise
+    group.stop()
+
+
+def lost_directories(world: World) -> None:
+    """Two nodes lose their log directories while the third is down, so only an unclean election helps."""
+    lagging, *others = world.chance.sample(world.nodes, len(world.nodes))
+    world.stop(lagging)
+    world.resume(AHEAD)
+    world.go_on()
+    time.sleep(2)  # sleeps: the groups commit every second
+    world.stop(*others)
+    with world.removing():
+        for node in others:
+            shutil.rmtree(node.directory / "data")
+            (node.directory / "data").mkdir()
+    world.start(*world.nodes)
+
+
+def second_quorum(world: World) -> None:
+    """A node whose file names only itself as a voter gets an empty disk, and starts while the others stand still."""
+    node, *others = world.chance.sample(world.nodes, len(world.nodes))
+    world.stop(node)
+    with world.removing():
+        backups.wipe(node)
+    world.go_on()
+    alone = rf"(?m)^(controller.quorum.voters=).*?({node.node_id}@[^,\n]*).*$"
+    with _configured(node, lambda settings: re.sub(alone, r"\1\2", settings)):
+        for other in others:
+            other.signal(signal.SIGSTOP)
+        world.start(node, options=FORMAT)
+        node.wait_ready()
+        for other in others:
+            other.signal(signal.SIGCONT)
+        wait_until(lambda: not node.is_ready(), f"node {node.node_id} stops serving as a second cluster")
+        world.wait_well()
+
+
+# --- docs/backup.md: copies of directories ----------------------------------------------------------------------------
+
+
+def restore_everything(world: World) -> None:
+    """All directories go back to their copy, and clients write before the store is taken over."""
+    _have_a_copy(world)
+    # The manual says to restart all consumers, since such a cluster does not know that it was ever further.
+    world.pause(*GROUPS)
+    with world.destructive("restore everything"):
+        world.stop(*world.nodes)
+        with world.removing(is_total=True, needs_notice=False):
+            world.put_back(world.nodes, "data", "metadata")
+    world.start(*world.nodes)
+    world.resume(*GROUPS[:2])
+
+
+def restore_data(world: World) -> None:
+    """One node's data goes back to its copy."""
+    _have_a_copy(world)
+    world.stop(node := world.chance.choice(world.nodes))
+    with world.removing():
+        world.put_back([node], "data")
+    world.start(node)
+
+
+def restore_metadata(world: World) -> None:
+    """The metadata of all nodes goes back to its copy, which may be older than the store."""
+    _have_a_copy(world)
+    world.stop(*world.nodes)
+    world.put_back(world.nodes, "metadata")
+    world.start(*world.nodes)
+
+
+def restore_two(world: World) -> None:
+    """Two of three machines go back to their copies."""
+    _have_a_copy(world)
+    # The restored nodes serve their copy until the survivor has reached them.
+    with world.destructive("restore two of three machines"):
+        world.stop(*world.nodes)
+        with world.removing():
+            world.put_back(world.chance.sample(world.nodes, 2), "data", "metadata")
+        world.start(*world.nodes)
+        world.wait_ready()
+
+
+def drill(world: World) -> None:
+    """While the cluster is stopped, a copy of its directories runs with the same store, and deletes a topic."""
+    with world.applications_stopped():
+        world.stop(*world.nodes, may_kill=False)
+        folders = {node: backups.copy(node, world.cluster.directory / f"drill-{node.node_id}") for node in world.nodes}
+        copies = [Node(node.node_id, folder, node.port, node.pid) for node, folder in folders.items()]
+        try:
+            for copy in copies:
+                copy.start()
+            for copy in copies:
+                copy.wait_ready()
+            for words in (("topic", "delete", world.chance.choice(TOPICS)), *[("backup", "--timeout", "5")] * 3):
+                commands.run(world.cluster.servers, *words, journal=world.advisor.journal)
+        finally:
+            for copy in copies:
+                copy.kill()
+                shutil.rmtree(copy.directory)
+        world.start(*world.nodes)
+
+
+# --- docs/backup.md: backups ------------------------------------------------------------------------------------------
+
+
+def restore_topic(world: World) -> None:
+    """A topic is deleted and restored from a backup; a backup is made of it while it may be half restored."""
+    topic = world.chance.choice(TOPICS)
+    world.backups.complete()
+    world.go_on()
+    world.pause(WRITERS, QUEUE, *GROUPS)
+    with world.removing(is_total=True, needs_notice=False):
+        world.advisor.complete("topic", "delete", topic)
+        wait_until(lambda: not any(world.cluster.directory.glob(f"node-*/data/{topic}-*")), "the nodes delete it")
+    restore = ("restore", str(world.backups.url), "--topics", topic, "--checkpoint", str(world.backups.newest))
+    with world.destructive("restore a topic"):
+        world.resume(WRITERS)
+        if not world.advisor.run(*restore, may_be_interrupted=True).is_done:
+            world.wait_ready()
+            world.backups.attempt_while_restoring(topic)
+            world.advisor.complete(*restore, was_interrupted=True)
+    world.store_topics()
+    world.resume(QUEUE, *GROUPS[:2])
+
+
+def keep_backups(world: World) -> None:
+    """`kraft backup --keep` deletes older checkpoints, after a file of the backup was lost."""
+    world.backups.complete()
+    world.backups.lose_a_file(world.chance)
+    for _ in range(2):
+        world.go_on()
+        world.backups.complete()
+    world.go_on()
+    world.backups.keep(2)
+
+
+def open_transaction(world: World) -> None:
+    """A backup runs while a transaction is open, with committed records behind it."""
+    topic, began_s = world.chance.choice(TOPICS), time.monotonic()
+    (text,) = world.shared.new_texts("open", 1)
+    with contextlib.closing(KafkaRequests(world.nodes)) as requests, contextlib.suppress(StepError):
+        serialize = lambda text: world.shared.serialize(topic, text)  # noqa: E731 - an argument of the next line
+        context = ProducerContext(world.cluster.kafka_servers, requests, topic, topic, world.chance, serialize)
+        producer = LibrdkafkaProducer(context, "long transaction", 45)
+        world.evidence.sends.append(Send(f"{topic}-0", (text,), began_s, began_s, Outcome.REFUSED))
+        producer.begin()
+        producer.write([Write(0, text)])
+        world.go_on()
+        world.backups.attempt("--wait", "2s")
+        producer.end(commits=False)
+    world.backups.complete()
+
+
+# --- docs/tiered-storage.md -------------------------------------------------------------------------------------------
+
+
+def failing_store(world: World) -> None:
+    """The store fails until health says so, and a node restarts meanwhile."""
+    with store_down(world.cluster.directory):
+        world.go_on()
+        world.advisor.wait_for_service(
+            lambda: not world.advisor.is_well, "the uploads go on, or health names the store"
+        )
+        world.stop(node := world.chance.choice(world.nodes))
+        world.start(node)
+        world.go_on()
+
+
+def lost_object(world: World) -> None:
+    """The store loses a file of the compacted topic, which the disks still have."""
+    with world.nodes[0].client() as client:
+        folder = world.store / "topics" / uuid_from_text(client.topics()[STATE]).hex
+    world.chance.choice(sorted(folder.glob("*/*"))).unlink(missing_ok=True)
+
+    def is_whole() -> bool:
+        return world.advisor.run("backup").code == 0 == world.advisor.run("restore", str(world.store), "--dry-run").code
+
+    world.advisor.wait_for_service(is_whole, "the store has all files of its newest checkpoint again")
+
+
+def lost_cluster(world: World) -> None:
+    """All disks are lost, and a new cluster at the same addresses takes the store over."""
+    _write_a_while(world)
+    world.backups.begin_new_url()
+    with world.applications_stopped():
+        world.stop(*world.nodes)
+        new_id = f"cluster.id={uuid_to_text(uuid4())}"
+        with world.removing(is_total=True, needs_notice=False):
+            for node in world.nodes:
+                backups.wipe(node)
+                node.config_file.write_text(re.sub(r"(?m)^cluster.id=.*$", new_id, node.config_file.read_text()))
+        world.copy, world.is_copy_before_store = {}, False
+        world.start(*world.nodes, options=FORMAT)
+        world.wait_ready()
+        world.advisor.complete("restore", str(world.store), "--take-over", may_be_interrupted=True)
+
+
+def rehearsal(world: World) -> None:
+    """While the cluster is stopped, another one takes its store over for a rehearsal."""
+    _write_a_while(world)
+    world.stop(*world.nodes, may_kill=False)
+    other = Cluster(world.cluster.directory / "rehearsal", 1, [f"remote.storage.url={world.store}"])
+    try:
+        other.kraft("restore", str(world.store), "--take-over", "-r", "1")
+    finally:
+        other.close()
+    shutil.rmtree(other.directory)
+    world.start(*world.nodes)
+    world.advisor.facts.add("a rehearsal took the store")
+
+
+RECIPES: dict[str, Callable[[World], None]] = {
+    recipe.__name__.replace("_", "-"): recipe
+    for recipe in (
+        *(killed, new_disk, lost_majority, lost_directories, second_quorum),
+        *(restore_everything, restore_data, restore_metadata, restore_two, drill),
+        *(restore_topic, keep_backups, open_transaction),
+        *(failing_store, lost_object, lost_cluster, rehearsal),
+    )
+}

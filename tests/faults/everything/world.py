@@ -1,0 +1,280 @@
+"""One round's cluster with all its applications, and the moves of which the recipes are made."""
+
+import contextlib
+import random
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+
+from tests.faults.everything import records
+from tests.faults.everything.advisor import Advisor
+from tests.faults.everything.checker import unread
+from tests.faults.everything.clients import PIPELINES, QUEUE, Group, Queue, Shared, Writers
+from tests.faults.everything.copies import Backups, Mirror, SecondCluster
+from tests.faults.everything.evidence import (
+    EVENTS,
+    PARTITIONS,
+    STATE,
+    TOPICS,
+    Due,
+    Evidence,
+    Removal,
+    Step,
+    Survey,
+    texts_of,
+)
+from tests.faults.everything.records import PARTITION_NAMES, LogReader
+from tests.faults.harness import Cluster, Node
+from tests.faults.history import Outcome
+from tests.faults.operator import backups
+from tests.faults.store import STORE, make_switchable
+from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
+
+NODES = 3
+SETTINGS = (
+    *SMALL_INTERNAL_TOPICS,
+    "auto.create.topics.enable=false",
+    "broker.session.timeout.ms=4000",
+    "group.initial.rebalance.delay.ms=0",
+    "group.consumer.heartbeat.interval.ms=1500",
+    "group.consumer.session.timeout.ms=6000",
+    "log.flush.offset.checkpoint.interval.ms=2000",
+    "log.retention.check.interval.ms=1000",
+    "remote.checkpoint.interval.ms=8000",
+)
+TOPIC_SETTINGS = ("segment.bytes=4096", "retention.ms=-1", "confluent.value.schema.validation=true")
+WRITERS = "writers"
+BEHIND, AHEAD = SLEEPERS = ("behind", "ahead")
+"""Groups that are stopped in a recipe. `behind` has read nothing since the recipe before, so its records are only in
+the store. `ahead` reads until the last moment, so a cut leaves its commit beyond the end of the log."""
+GROUPS = ("classic", "consumer", *SLEEPERS)
+
+
+class World:
+    """`close` ends every process; the evidence remains."""
+
+    def __init__(self, directory: Path, chance: random.Random, say: Callable[[str], None]) -> None:
+        self.chance = chance
+        self.evidence = Evidence()
+        self.cluster = Cluster(directory, NODES, SETTINGS)
+        self.nodes = list(self.cluster.nodes.values())
+        self.store = directory / STORE
+        self.shared = Shared(self.nodes, self.evidence)
+        self.advisor = Advisor(self.cluster, self.evidence, chance, say)
+        self.copy: dict[Node, Path] = {}
+        """The copies of the nodes' directories, once there are some."""
+        self.is_copy_before_store = False
+        self._running: dict[str, Writers | Queue | Group] = {}
+        self._protocols = {name: chance.choice(GROUPS[:2]) if name in SLEEPERS else name for name in GROUPS}
+        try:
+            self.second = SecondCluster(directory / "second")
+        except BaseException:
+            self.cluster.close()
+            raise
+        self.backups = Backups(directory / "backups", self.advisor, self.second, self.evidence)
+        self.mirror = Mirror(self.cluster, self.second, self.evidence)
+
+    def begin(self, *, copies_before_store: bool) -> None:
+        make_switchable(self.cluster.directory)
+        for topic, own in ((EVENTS, ()), (STATE, ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.1"))):
+            options = [word for setting in (*TOPIC_SETTINGS, *own) for word in ("-c", setting)]
+            self.advisor.complete("topic", "create", topic, "-p", str(PARTITIONS), *options)
+        self.advisor.wait(lambda: self.shared.register_topics(self.nodes[0]), "the schemas are registered")
+        self.resume(WRITERS, QUEUE, *GROUPS)
+        self.mirror.start()
+        if copies_before_store:
+            self.go_on()
+            self.copy_directories()
+            self.is_copy_before_store = True
+        self.store_topics()
+
+    def store_topics(self) -> None:
+        stored = ("-c", "remote.storage.enable=true")
+        self.advisor.complete("topic", "config", EVENTS, *stored, "-c", "local.retention.bytes=0")
+        self.advisor.complete("topic", "config", STATE, *stored)
+
+    def close(self) -> None:
+        for application in self._running.values():
+            application.abandon()
+        self.mirror.kill()
+        self.second.cluster.close()
+        self.cluster.close()
+
+    # --- applications -------------------------------------------------------------------------------------------------
+
+    def resume(self, *names: str) -> None:
+        for name in (name for name in names if name not in self._running):
+            chance = random.Random(self.chance.random())
+            if name in GROUPS:
+                self._running[name] = Group(self.shared, name, self._protocols[name], chance)
+            else:
+                self._running[name] = (Queue if name == QUEUE else Writers)(self.shared, chance)
+
+    def pause(self, *names: str) -> None:
+        """Stop these applications, and raise what went wrong in them."""
+        stopping = [self._running.pop(name) for name in names if name in self._running]
+        for application in stopping:
+            application.abandon()
+        for application in stopping:
+            application.stop()
+
+    @contextlib.contextmanager
+    def applications_stopped(self) -> Iterator[None]:
+        self.pause(*self._running)
+        with self.mirror.stopped():
+            yield
+        self.resume(WRITERS, QUEUE, *GROUPS[:2])
+
+    def write(self, partition: str, count: int) -> bool:
+        """Send one batch through a running node; returns whether it was acknowledged."""
+        with self.chance.choice(self.advisor.running).client() as client:
+            sent, _ = self.shared.send(client, partition, self.shared.new_texts("burst", count))
+        self.evidence.sends.append(sent)
+        return sent.outcome is Outcome.ACKNOWLEDGED
+
+    def go_on(self, count: int = 30) -> None:
+        """Wait until each partition has taken a batch of so many records, about half a segment."""
+        waiting = set(PARTITION_NAMES)
+
+        def is_written() -> bool:
+            waiting.difference_update([name for name in sorted(waiting) if self.write(name, count)])
+            return not waiting
+
+        self.advisor.wait_for_service(is_written, "every partition takes a write")
+
+    def outgrow(self) -> None:
+        """Try to make each log longer than it ever was, so that no commit from before a cut is beyond its end."""
+        for partition in PARTITION_NAMES:
+            highest = max(max(send.offsets, default=0) for send in self.evidence.sends if send.partition == partition)
+            while self.write(partition, 40) and self._acknowledged_last(partition) <= highest + 20:
+                pass
+
+    def _acknowledged_last(self, partition: str) -> int:
+        return next(
+            send.offsets[-1] for send in self.evidence.sends[::-1] if send.partition == partition and send.offsets
+        )
+
+    # --- machines -----------------------------------------------------------------------------------------------------
+
+    def stop(self, *nodes: Node, may_kill: bool = True) -> None:
+        """Stop the nodes in a drawn order, or kill them. The group `ahead` reads and commits until just before."""
+        self.pause(AHEAD)
+        self.advisor.down.update(nodes)
+        is_killed = may_kill and self.chance.random() < 0.4
+        for node in self.chance.sample(nodes, len(nodes)):
+            node.kill() if is_killed else backups.stop(node)
+
+    def start(self, *nodes: Node, options: tuple[str, ...] = ()) -> None:
+        for node in self.chance.sample(nodes, len(nodes)):
+            node.start(*options)
+            self.advisor.down.discard(node)
+
+    def wait_ready(self) -> None:
+        """Follow the advice until the running nodes are ready, but leave the store's take-over for later."""
+        running = self.advisor.running
+        self.advisor.wait(lambda: all(node.is_ready() for node in running), "the nodes are ready", postpones="restore")
+
+    def wait_well(self) -> None:
+        self.advisor.wait(lambda: self.advisor.is_well, "the cluster is well")
+
+    def copy_directories(self) -> None:
+        """The manual's "Back up": all nodes are stopped for it."""
+        self.stop(*self.nodes, may_kill=False)
+        shutil.rmtree(folder := self.cluster.directory / "copy", ignore_errors=True)
+        self.copy = {node: backups.copy(node, folder / str(node.node_id)) for node in self.nodes}
+        self.is_copy_before_store = False
+        self.start(*self.nodes)
+        self.resume(AHEAD)
+        self.wait_well()
+
+    def put_back(self, nodes: Iterable[Node], *paths: str) -> None:
+        for node in nodes:
+            backups.put_back(node, self.copy[node], *paths)
+
+    @contextlib.contextmanager
+    def destructive(self, name: str) -> Iterator[None]:
+        """A destructive step by hand, which no recovery need follow; the advisor notes those of commands."""
+        began_s = time.monotonic()
+        try:
+            yield
+        finally:
+            self.evidence.steps.append(Step(name, began_s, time.monotonic(), may_reuse_schema_ids=True))
+
+    @contextlib.contextmanager
+    def removing(self, *, is_total: bool = False, needs_notice: bool = True) -> Iterator[None]:
+        """Note the records of which the operator removes the last copy on a disk meanwhile.
+
+        With `is_total` he also removes all that knows the store's newest files, so only a checkpoint brings records
+        back. The records of the last survey are in a checkpoint, and never count as removed.
+        """
+        disks = [node.directory / "data" for node in self.nodes]
+        before = records.texts_in(disks)
+        yield
+        if is_total:
+            before |= {text for send in self.evidence.sends for text in send.values}
+            before |= {got.text for got in self.evidence.deliveries}
+            before = before.union(*(texts_of(survey.logs) for survey in self.evidence.surveys))
+        removed = before - records.texts_in(disks) - texts_of(self.evidence.surveys[-1].logs)
+        self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice))
+
+    # --- after a recipe -----------------------------------------------------------------------------------------------
+
+    def settle(self, after: str) -> None:
+        """Bring the cluster to health, survey it, and give every reader the time to get what it serves."""
+        self._wait_for_success("backup")
+        self.go_on()
+        self.resume(*SLEEPERS)
+        began_s, reader = time.monotonic(), LogReader(self.chance.choice(self.nodes))
+        self.advisor.wait_for_service(reader.read_on, "every partition can be read to its end")
+        survey = Survey(after, began_s, time.monotonic(), reader.logs, self._set_aside(), self.advisor.notices())
+        self.evidence.surveys.append(survey)
+        self._wait_for_success("backup")
+        self._wait_for_success("status")  # with notices too (H1)
+        self._wait_for_readers(survey)
+        self.pause(BEHIND)
+        self.mirror.verify(began_s)
+
+    def _wait_for_success(self, command: str) -> None:
+        advisor, what = self.advisor, f"the cluster is well, and kraft {command} ends with 0"
+        advisor.wait_for_service(lambda: advisor.is_well and advisor.run(command).code == 0, what)
+
+    def _set_aside(self) -> frozenset[str]:
+        folders = [word for node in self.nodes for word in ("--log-dir", str(node.directory / "data"))]
+        rows = self.advisor.complete("log", "dirs", *TOPICS, *folders, "--format", "json").document
+        kept = (Path(row["log_dir"], row["folder"]) for row in rows if row["state"] in {"set-aside", "cut-tail"})
+        return frozenset(records.texts_in(kept))
+
+    def _wait_for_readers(self, survey: Survey) -> None:
+        readers = dict.fromkeys((*GROUPS, QUEUE), PARTITION_NAMES)
+        readers |= {name: (f"{source}-0",) for name, (_, _, source) in PIPELINES.items()}
+
+        def have_read_all() -> bool:
+            return not any(unread(self.evidence.deliveries, name, survey, own) for name, own in readers.items())
+
+        def have_new_records() -> bool:
+            return readers.keys() <= {got.reader for got in self.evidence.deliveries[before:]}
+
+        before = len(self.evidence.deliveries)
+        self.advisor.wait_for_service(lambda: have_read_all() or have_new_records(), "every reader gets some record")
+        self.advisor.give_time(have_read_all)
+        number = len(self.evidence.surveys) - 1
+        self.evidence.dues += [Due(name, own, number, time.monotonic()) for name, own in readers.items()]
+
+    def finish(self) -> None:
+        """Let the queue finish its jobs, and read the dead letters, the schemas and the backups."""
+        node, queue = self.nodes[0], f"/v3/clusters/-/share-groups/{QUEUE}"
+        self.pause(WRITERS, *GROUPS)
+        self.mirror.kill()
+
+        def has_no_lag() -> bool:
+            with node.client() as client:
+                return client.get(queue).json().get("lag") == 0
+
+        self.advisor.wait_for_service(has_no_lag, "the queue finishes its jobs")
+        self.pause(QUEUE)
+        dead_letters = LogReader(node, [f"dlq.{QUEUE}-0"])
+        self.advisor.wait_for_service(dead_letters.read_on, "the dead letters can be read")
+        self.evidence.dead_letters = texts_of(dead_letters.logs)
+        self.evidence.schemas = self.shared.read_schemas(node)
+        self.backups.verify()
