@@ -3,7 +3,6 @@
 Slow modules are imported late, so that an existing cluster starts fast.
 """
 
-import errno
 import importlib
 import os
 import time
@@ -30,7 +29,7 @@ from cli.local.data_directory import (
     require_empty,
     write_cluster,
 )
-from cli.local.startup import OUT_OF_SPACE, check_ports, full_disk_text, start_all
+from cli.local.startup import OUT_OF_SPACE, PortTakenFailure, check_ports, full_disk_text, start_all
 from cli.local.up_text import report
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import installation
@@ -43,7 +42,6 @@ AUTO = "auto"
 NODES_MAX = 50
 TIMEOUT_S = 60.0
 OTHER_PORTS = "stop it, or let kraft choose: --any-port"
-PORT_TAKEN = os.strerror(errno.EADDRINUSE).lower()
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,8 +159,8 @@ def up(
         with exclusive(directory), StatusLine(invocation) as status_line:
             try:
                 _up(invocation, directory, options, status_line)
-            except Failure as failure:
-                if not any_port or PORT_TAKEN not in failure.message:
+            except PortTakenFailure:
+                if not any_port:
                     raise
                 # Another process was faster. The new cluster has its settings, and takes other ports.
                 _up(invocation, directory, replace(options, settings=(), fresh=False), status_line)

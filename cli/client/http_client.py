@@ -67,6 +67,11 @@ class RequestFailure(Failure):
         self.is_in_doubt = False
 
     @property
+    def replicas_hint(self) -> str:
+        """What a command with the option -r adds to the message; empty unless the replication factor was refused."""
+        return "; -r sets it" if self.document.get("field") == "replication_factor" else ""
+
+    @property
     def outcome_is_unknown(self) -> bool:
         """Whether this attempt or an earlier one may have changed the cluster."""
         return self.is_in_doubt or self.document.get("outcome") == "unknown"
@@ -82,8 +87,8 @@ class OutcomeUnknown(Failure):
 class NoAnswer(Failure):
     """A repeatable request got no answer; the cluster may have carried it out."""
 
-    def __init__(self, message: str) -> None:
-        super().__init__(message, ExitCode.UNAVAILABLE)
+    def __init__(self, message: str, *, advice: str = "") -> None:
+        super().__init__(message, ExitCode.UNAVAILABLE, advice=advice)
 
 
 class Request(NamedTuple):
@@ -245,7 +250,7 @@ class HttpClient:
                 connection = self._connect(deadline)
             except (OSError, http.client.HTTPException) as error:
                 failure = self._connect_failure(error)
-                raise failure if broken is None else NoAnswer(failure.message) from None
+                raise failure if broken is None else NoAnswer(failure.problem, advice=failure.advice) from None
             login = self.server.access.login
             if login is not None:
                 request = request._replace(headers={**request.headers, "Authorization": login.authorization})
@@ -308,11 +313,11 @@ class HttpClient:
             hint = self._port_hint() or _trust_hint(error, is_local=default_cluster_of(self.servers) is not None)
             return Failure(f"the certificate at {tried} is not trusted: {error.verify_message}{hint}")
         reason = "connection refused" if isinstance(error, ConnectionRefusedError) else _reason(error)
-        return Failure(f"can't connect to {tried} ({reason}){self._other_port_hint()}", ExitCode.UNAVAILABLE)
+        return self._unreachable(f"can't connect to {tried} ({reason})")
 
     def _answer_failure(self, error: Exception, server: Server, *, repeatable: bool) -> Failure:
         if isinstance(error, http.client.HTTPException) and usual_http_port(server.port) is not None:
-            return Failure(f"{server} does not speak HTTP{self._other_port_hint()}", ExitCode.UNAVAILABLE)
+            return self._unreachable(f"{server} does not speak HTTP")
         if isinstance(error, http.client.BadStatusLine) and not isinstance(error, http.client.RemoteDisconnected):
             return Failure(f"{server} does not speak HTTP: name an HTTP listener with -b", ExitCode.UNAVAILABLE)
         if repeatable:
@@ -320,12 +325,14 @@ class HttpClient:
         unknown = f"no answer from {server} to a request that it may have carried out: {_reason(error)}"
         return OutcomeUnknown(f"{unknown}{_scheme_hint(error, server)}")
 
-    def _other_port_hint(self) -> str:
+    def _unreachable(self, problem: str) -> Failure:
         if hint := self._port_hint():
-            return hint
+            return Failure(problem + hint, ExitCode.UNAVAILABLE)
         if default_cluster_of(self.servers) is not None or is_default_address(self.servers):
-            return ". Is the cluster up? kraft status; kraft up"
-        return ". Do the nodes run, and does this machine reach them? kraft doctor"
+            advice = "Is the cluster up? kraft status; kraft up"
+        else:
+            advice = "Do the nodes run, and does this machine reach them? kraft doctor"
+        return Failure(problem, ExitCode.UNAVAILABLE, advice=advice)
 
     def _port_hint(self) -> str:
         for server in self.servers:

@@ -118,8 +118,7 @@ def _send(client: HttpClient, step: str, document: dict[str, Any]) -> bool:
         path = f"{CLUSTER}/remote-storage:{step}"
         answer = client.send("POST", path, document, repeatable=is_repeatable, wait_s=ADOPTION_S, patient=True)
     except RequestFailure as failure:
-        if "replication_factor" in failure.message:
-            failure.message += "; -r sets it"
+        failure.message += failure.replicas_hint
         raise
     return bool(answer.get("is_owner"))
 

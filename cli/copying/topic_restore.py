@@ -159,8 +159,9 @@ class TopicRestore:
             if failure.status != 400:
                 raise
             if not tiered:
-                hint = "; -r sets it" if "replication" in failure.message.lower() else ""
-                raise Failure(f"topic {topic.name} can't be created: {failure.message}{hint}") from None
+                raise Failure(
+                    f"topic {topic.name} can't be created: {failure.message}{failure.replicas_hint}"
+                ) from None
             for key in tiered:
                 del topic.configs[key]
             self._validate(client, topic)

@@ -5,6 +5,7 @@ Invariant: when `start_all` returns all nodes are ready; otherwise its exception
 
 import errno
 import json
+import os
 import shutil
 import time
 from collections.abc import Mapping, Sequence
@@ -29,6 +30,12 @@ LOG_TAIL_BYTES: Final = 64 * 1024
 OUT_OF_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 FULL_BYTES: Final = 64 * 1024
 """A node that has ended may have freed a few blocks."""
+PORT_TAKEN: Final = os.strerror(errno.EADDRINUSE).lower()
+"""The system's own words. A node that has ended leaves only its log, and its exit code is that of many failures."""
+
+
+class PortTakenFailure(Failure):
+    """A node did not start, because another process took its port after `check_ports`."""
 
 
 class Startup:
@@ -141,7 +148,8 @@ def _ended_failure(ended: Mapping[LocalNode, str]) -> Failure:
         f"node {node.node_id} did not start: {cause} (its log: {display_path(node.log_file)})"
         for node, cause in ended.items()
     ]
-    return Failure("\nkraft: ".join(lines))
+    kind = PortTakenFailure if any(PORT_TAKEN in cause for cause in ended.values()) else Failure
+    return kind("\nkraft: ".join(lines))
 
 
 def _timeout_failure(waiting: Mapping[LocalNode, Sequence[str]], timeout_s: float, *, run_on: bool) -> Failure:

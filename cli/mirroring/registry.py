@@ -55,7 +55,7 @@ class RegistryCopier:
         """The client's own advice is for this cluster."""
         if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.UNAUTHORIZED:
             return f"{self._client.server} refuses the login: see basic.auth.user.info in --from-config"
-        return failure.message.partition(". Do the nodes run")[0].partition(". Is the cluster up")[0]
+        return failure.problem
 
     def _read_if_changed(self) -> RegistryCopy | None:
         began_s = time.monotonic()

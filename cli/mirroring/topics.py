@@ -248,8 +248,7 @@ class TopicFollower:
             try:
                 row = await self.target.call(lambda client: client.get(topic_path(topic.name)))
             except RequestFailure:
-                hint = "; -r sets it" if "replication" in refused.message.lower() else ""
-                raise Failure(f"it can't be created here: {refused.message}{hint}") from None
+                raise Failure(f"it can't be created here: {refused.message}{refused.replicas_hint}") from None
             if row.get("mirror_source") != self.mirror_source_of(topic) or row["partitions_count"] < len(topic.leaders):
                 raise
         return row

@@ -105,7 +105,7 @@ class ClusterView:
             if isinstance(feed.failure, RequestFailure):
                 yield f"node {broker_id} gives no metrics: {feed.failure.message}"
             elif feed.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
-                yield f"node {broker_id} does not answer: {feed.failure.message.partition('. Is the cluster')[0]}"
+                yield f"node {broker_id} does not answer: {feed.failure.problem}"
         yield from state.health.get("reasons", ())
         if self._groups.failure is not None and self._cluster.failure is None:
             yield f"the lags of groups are not up to date: {self._groups.failure.message}"

@@ -53,11 +53,24 @@ class _SchemaCommands(LazyGroup):
         try:
             return super().invoke(ctx)
         except RequestFailure as failure:
-            if failure.status == HTTPStatus.NOT_FOUND and failure.message.startswith("there is nothing at '/"):
+            if failure.error_code == HTTPStatus.NOT_FOUND and _lacks_registry():
                 raise Failure(
                     "the node has no schema registry: upgrade all nodes, then kraft cluster upgrade"
                 ) from None
             raise
+
+
+def _lacks_registry() -> bool:
+    """Whether the node is of a release without a registry.
+
+    Such a node answers with the plain code 404, but so does a registry for an export that has ended. The list of
+    subjects shows the difference, since every registry has it.
+    """
+    try:
+        HttpClient.of(current()).get("/subjects?limit=1")
+    except RequestFailure as failure:
+        return failure.status == HTTPStatus.NOT_FOUND
+    return False
 
 
 @click.group(cls=_SchemaCommands, lazy=COMMANDS)

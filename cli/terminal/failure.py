@@ -15,11 +15,17 @@ class ExitCode(IntEnum):
 
 
 class Failure(Exception):  # noqa: N818 - not an error in the program
-    """Ends the command with `message` and `exit_code`."""
+    """Ends the command with `message` and `exit_code`.
 
-    def __init__(self, message: str, exit_code: ExitCode = ExitCode.FAILURE) -> None:
-        super().__init__(message)
-        self.message = message
+    The message is the `problem`, followed by the `advice` as a sentence of its own. A command for which that advice is
+    wrong, because it talks to another cluster or to a single node, shows only the problem.
+    """
+
+    def __init__(self, problem: str, exit_code: ExitCode = ExitCode.FAILURE, *, advice: str = "") -> None:
+        self.message = f"{problem}. {advice}" if advice else problem
+        super().__init__(self.message)
+        self.problem = problem
+        self.advice = advice
         self.exit_code = exit_code
 
 

@@ -61,6 +61,8 @@ class Error(Answer):
     message: str
     outcome: str | UnsetType = UNSET
     """Of a write: `not_written`, `unknown` (it may be in the log) or `written` (by an earlier request)."""
+    field: str | UnsetType = UNSET
+    """`replication_factor`, if the cluster can't give a topic that many replicas."""
     record_errors: list[RecordError] | UnsetType = UNSET
     """The invalid records of a write that writes all or none."""
     schema_error_code: int | UnsetType = UNSET

@@ -199,6 +199,8 @@ def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
     error = ApiError(status, error_code, refused.message, outcome=outcome)
     if isinstance(refused, AboveQuotaError):
         error.headers["Retry-After"] = str(math.ceil(refused.wait_ms / 1000))
+    if refused.code is ErrorCode.INVALID_REPLICATION_FACTOR:
+        error.details["field"] = "replication_factor"
     if isinstance(refused, InvalidRecordsError):
         error.details[RECORD_ERRORS] = [{"index": index, "message": message} for index, message in refused.records]
     return error
