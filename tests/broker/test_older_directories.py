@@ -56,12 +56,12 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
         await send(replica, b"wednesday")
         assert [b"monday", b"tuesday", b"wednesday"] == await values(replica)
         assert [b"late"] == set_aside(alone.directories[1] / "data")
-        await until(lambda: node.health().notices)
+        await until(lambda: "has set aside" in " ".join(node.health().notices))
         assert (True, True) == (node.health().healthy, node.directory_states()[0].set_aside_bytes > 0)
         with pytest.raises(RefusedError, match="nothing to recover"):
             await node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
         shutil.rmtree(alone.directories[1] / "data" / "set-aside")
-        await until(lambda: not node.health().notices)
+        await until(lambda: "has set aside" not in " ".join(node.health().notices))
 
 
 async def test_s21_no_retention_applies_to_a_topic_that_the_metadata_does_not_have_yet(tmp_path: Path) -> None:

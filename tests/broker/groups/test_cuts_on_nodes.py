@@ -59,7 +59,7 @@ async def test_g4_a_restored_folder_moves_commits_and_a_restart_does_not(tmp_pat
         offsets = [await starting_offset(node, group_id) for group_id in ("slow", "fast", "ahead")]
         assert ([1, 2, 2] if event == "restored folder" else [1, 6, 1000]) == offsets
         if event == "restored folder":
-            await until(lambda: len(node.health().notices) == 2)
+            await until(lambda: " ".join(node.health().notices).count("was moved back") == 2)
             assert any(
                 "group 'fast' was moved back from offset 6 to 2 of t-0" in text for text in node.health().notices
             )
