@@ -11,7 +11,7 @@ import socket
 from typing import TYPE_CHECKING, Any, Final
 
 from api.faults.failing_requests import FailingRequests
-from api.faults.moved_clock import MovedClock
+from broker.clock import SystemClock
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.node import Node
@@ -23,6 +23,19 @@ ORDER_BYTES_MAX: Final = 1 << 16
 POLL_S: Final = 0.002
 
 _log: Final = logger()
+
+
+class MovedClock(SystemClock):
+    """This machine's clocks, with a wall time that a test can move instead of waiting for retention.
+
+    Deadlines keep the real time.
+    """
+
+    def __init__(self) -> None:
+        self.ahead_ms = 0
+
+    def wall_ms(self) -> int:
+        return super().wall_ms() + self.ahead_ms
 
 
 class ParentProcess:

@@ -29,14 +29,13 @@ class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True):
 
 async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> CoordinatedOffsets:
     """Answer for this broker's groups; raises as `GroupHost.shards`."""
-    from broker.groups.share.copies import copies_of  # noqa: PLC0415 - only a node with groups needs it
-    from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - the same
+    from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - only a node with groups needs it
 
     shards, pace = groups.shards(), Pace()
     offsets: OffsetsByGroup = {}
     for shard, group in [(owner, group) for owner in shards for group in owner.groups.values()]:
         if isinstance(group, ShareGroup):
-            if copies := list(copies_of(group)):
+            if copies := list(group.copies()):
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
             if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):  # a copy knows no cuts (G4)

@@ -7,11 +7,10 @@ Invariant (H3): a command that a reason advises stands in backticks and helps as
 The fault campaigns run it.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from broker.health.growth_advice import growth_advice
 from broker.health.trouble_reasons import (
     NodeView,
     expiry_notices,
@@ -30,9 +29,10 @@ from broker.health.trouble_reasons import (
 )
 from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
-from metadata.image import Image, Partition, Topic
+from metadata.image import OPERATIONS_METADATA_VERSION, Image, Partition, Topic
+from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.locations import Locations, location_of, spread_of
-from metadata.topic_names import is_internal
+from metadata.topic_names import INTERNAL_TOPICS, is_internal
 
 NAMED_MAX: Final = 5
 """How many partitions a reason names; the lists have all."""
@@ -244,3 +244,26 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
 def _nodes_are(node_ids: list[int]) -> str:
     *most, last = map(str, node_ids)
     return f"nodes {', '.join(most)} and {last} are" if most else f"node {last} is"
+
+
+def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, generation: int) -> Iterator[str]:
+    """What to type in a cluster that has grown by nodes, while its votes or its records are still on one of them."""
+    staying = sorted(one.broker_id for one in image.brokers.values() if one.mark not in ("drained", "lost"))
+    if len(voters) == 1 and len(staying) > 1 and wanted_voters <= 1:
+        steps = ["add a node"] if len(staying) < GROWN_REPLICAS else []
+        steps += ["`kraft cluster upgrade`"] if image.cluster_metadata_version < OPERATIONS_METADATA_VERSION else []
+        way = ", then ".join([*steps, "`kraft quorum keep 3`"])
+        yield f"node {min(voters)} is the only voter, so its loss stops the cluster; to have three: {way}"
+    if min(len(staying), wanted_voters) < GROWN_REPLICAS or (
+        image.first_voters_count >= GROWN_REPLICAS and not generation
+    ):
+        return
+    single = [one.name for one in image.topics.values() if not one.grows and one.partitions[0].target_count == 1]
+    if single:
+        name = min(single, key=lambda name: (name in INTERNAL_TOPICS, name))
+        subject = f"{name} has" if len(single) == 1 else f"{len(single):,} topics, such as {name}, have"
+        yield (
+            f"{subject} one replica by a stated factor, which stays; to have three: `kraft partition move {name} -r "
+            f"{GROWN_REPLICAS} --to {','.join(map(str, staying))}`, then `kraft topic config {name} -c "
+            f"min.insync.replicas={GROWN_MIN_IN_SYNC_REPLICAS}`"
+        )

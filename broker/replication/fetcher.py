@@ -24,6 +24,7 @@ from broker.replication.follower import (
     FetchAnswer,
     FetchPosition,
     PartitionFollower,
+    Records,
     StartAt,
     Step,
     TruncateTo,
@@ -31,7 +32,6 @@ from broker.replication.follower import (
 from broker.replication.leader_connection import LeaderConnection, open_connection
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
-from broker.replication.round_size import GATHER_MS, RoundSize
 from kraft.background.backoff import pause_after_s
 from metadata.image import Endpoint
 from wire.errors import ErrorCode, RefusedError
@@ -45,6 +45,7 @@ from wire.messages.fetch import (
     PartitionData,
     ReplicaState,
 )
+from wire.record_batch import LENGTH_END
 
 FETCH_VERSION: Final = 17
 SLICE_S: Final = 0.005
@@ -59,6 +60,39 @@ SESSION_ERRORS: Final = frozenset(
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     )
 )
+GATHER_MS: Final = 1
+GATHERED_BYTES_MAX: Final = 256 << 10
+"""A larger round is not worth waiting for, since its bytes cost more than its request and sync."""
+
+
+class RoundSize:
+    """How many bytes a follower's next fetch waits for.
+
+    Each round of replication costs a request and a sync, however few records it carries. A busy producer sends several
+    requests when a round has acknowledged its previous ones. A leader that answers the follower at the first of them
+    spreads them over two rounds. So if an answer had several batches of one partition (a backlog), the follower asks
+    the leader to wait for as many bytes again. Invariants: without a backlog no record waits, and with one a record
+    waits for `GATHER_MS` at most. The fetch itself is sent at once, so no acknowledgement waits.
+    """
+
+    __slots__ = ("_has_backlog", "_size_bytes")
+
+    def __init__(self) -> None:
+        self._size_bytes = 0
+        self._has_backlog = False
+
+    def on_records(self, records: Records) -> None:
+        """Count the batches of one partition in the answer."""
+        self._size_bytes += len(records)
+        if not self._has_backlog:
+            first_bytes = LENGTH_END + int.from_bytes(records[LENGTH_END - 4 : LENGTH_END], "big")
+            self._has_backlog = first_bytes < len(records)
+
+    def begin_round(self) -> int:
+        """Return for how many bytes the next fetch should wait up to `GATHER_MS`; 0 if it should not wait."""
+        wanted_bytes = self._size_bytes if self._has_backlog and self._size_bytes <= GATHERED_BYTES_MAX else 0
+        self._size_bytes, self._has_backlog = 0, False
+        return wanted_bytes
 
 
 @dataclass(slots=True, eq=False)

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from broker.event_log import logger
-from broker.replication.disk_suspicion import DiskSuspicion
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.stored_records import StoredRecords, earliest_offset
@@ -24,6 +23,30 @@ from wire.identifiers import NO_EPOCH
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+
+class DiskSuspicion:
+    """Decides which records a leader checks (CRC) before it sends them to a follower (S18).
+
+    The check costs as much as the rest of a fetch, and the follower repeats it. Records of the current leader epoch
+    were checked at their append and are still in memory; older ones come from the disk. A follower that fetches the
+    same offset twice may have received broken records, so the leader checks them, and its log finds the damage.
+    """
+
+    __slots__ = ("_given",)
+
+    def __init__(self) -> None:
+        self._given: dict[int, int] = {}
+
+    def clear(self) -> None:
+        """Forget all followers: a new leader epoch begins."""
+        self._given.clear()
+
+    def should_check(self, broker_id: int, fetch_offset: int, *, epoch_start_offset: int) -> bool:
+        """Whether to check the records from `fetch_offset` on before they go to follower `broker_id`."""
+        is_repeated = self._given.get(broker_id) == fetch_offset
+        self._given[broker_id] = fetch_offset
+        return is_repeated or fetch_offset < epoch_start_offset
 
 
 class ReplicaRole:

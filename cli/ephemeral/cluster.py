@@ -16,9 +16,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from cli.ephemeral.member import Member
-from cli.ephemeral.reserved_ports import ReservedPorts
 from cli.local import formation
-from cli.local.data_directory import LocalCluster
+from cli.local.data_directory import HOST, LocalCluster
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import ForkNode
 
@@ -33,6 +32,25 @@ SETTINGS: Final = (
     "controller.quorum.wanted.voters=0",  # a test that kills a node finds the cluster as it left it
     "auto.replica.moves=off",
 )
+
+
+class ReservedPorts:
+    """Free ports for the nodes, each held by a socket that does not listen.
+
+    Other programs, and other clusters that start at the same time, never get one of them: neither before a node
+    listens nor while it is down.
+    """
+
+    def __init__(self, count: int) -> None:
+        self.sockets = [socket.socket() for _ in range(count)]
+        for reserved in self.sockets:
+            reserved.bind((HOST, 0))
+            # Only now, so that the port was free; a node can listen there because both sockets have this option.
+            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+    @property
+    def numbers(self) -> list[int]:
+        return [reserved.getsockname()[1] for reserved in self.sockets]
 
 
 class Fault(NamedTuple):

@@ -8,7 +8,7 @@ Invariants: a folder appears whole or not at all. An existing host keeps its set
 
 import shutil
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -44,7 +44,6 @@ from cli.local.secure_formation import certify_node, create_authority, plan_admi
 from cli.local.secure_settings import secure_settings
 from cli.machines.host import Host
 from cli.machines.service_files import DATA, UNIT, installer_text, unit_text
-from cli.membership.running_cluster import has_ready_node
 from cli.security.authority import hosts_in
 from cli.security.client_settings import Connection, java
 from cli.security.machine_addresses import LOOPBACK_HOSTS
@@ -59,6 +58,7 @@ PLACES: Final = {
 """Where the data belongs; --set can change all but the first."""
 FIRST_START_FILES: Final = (META_PROPERTIES, FORMATION_PROPERTIES, FIRST_USER)
 """A host has them until the cluster runs."""
+ANSWER_S: Final = 2.0
 
 
 def client_settings_file(cluster: LocalCluster) -> Path:
@@ -282,3 +282,17 @@ def _read_node(file: Path) -> LocalNode:
 
 def _settings(node: LocalNode) -> dict[str, str]:
     return {setting.key: setting.value for setting in read_config_file(node.config_file)}
+
+
+def has_ready_node(servers: Iterable[Server]) -> bool:
+    """Whether one of these nodes is ready, as it can only be in a cluster that has formed."""
+    for server in servers:
+        client = HttpClient([server], timeout_s=ANSWER_S)
+        try:
+            client.request("GET", "/readyz", retry=False)
+        except Failure:
+            continue
+        finally:
+            client.close()
+        return True
+    return False

@@ -15,7 +15,6 @@ from typing import Any, Final
 
 from cli.client.http_client import CLUSTER, HttpClient, OutcomeUnknown, RequestFailure, segment
 from cli.records.line_runs import Line, Run
-from cli.records.producer_identity import ProducerIdentity
 from cli.terminal.failure import ExitCode, Failure
 from wire.compression import Compression
 from wire.partitioner import partition_for_key, partitions_for_keys
@@ -31,6 +30,33 @@ WRITTEN_BEFORE: Final = 40902  # the body's error_code
 UNKNOWN_PRODUCER: Final = 40903
 ATTEMPT_S: Final = 10.0
 """How long a node may take to answer before a batch with a producer id is sent to the next one."""
+_SEQUENCES: Final = 2**31
+"""Sequence numbers wrap around to 0 here, as for Kafka's producers."""
+
+
+@dataclass(slots=True)
+class ProducerIdentity:
+    """An idempotent producer's id and the next sequence number of each partition, which expose duplicates (KIP-98).
+
+    Invariant (S13): a sequence number always belongs to the same record; it advances only when its batch is
+    acknowledged.
+    """
+
+    producer_id: int
+    producer_epoch: int
+    _next: dict[int, int] = field(default_factory=dict)
+
+    def stamp(self, partition: int) -> dict[str, int]:
+        """The arguments of `build_batch` for the partition's next batch."""
+        return {
+            "producer_id": self.producer_id,
+            "producer_epoch": self.producer_epoch,
+            "base_sequence": self._next.get(partition, 0),
+        }
+
+    def advance(self, partition: int, records: int) -> None:
+        """Advance the partition's sequence number after a batch was acknowledged."""
+        self._next[partition] = (self._next.get(partition, 0) + records) % _SEQUENCES
 
 
 @dataclass(frozen=True, slots=True)

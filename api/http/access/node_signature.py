@@ -13,11 +13,11 @@ from __future__ import annotations
 
 import contextlib
 import hmac
+from array import array
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from api.http.access.sequence_window import SequenceWindow
 from api.http.protocol.errors import NODE_ONLY, ApiError
 from api.http.protocol.node_headers import CLIENT_HOST, FORWARDED, IDENTITY, NODE_HEADERS, SENT_MS, TOPIC_ID
 from broker.access.audit import REQUESTER
@@ -34,6 +34,28 @@ if TYPE_CHECKING:
 VERSION: Final = "1"
 ACCESS_WAIT_S: Final = 1.0
 """How long to wait for changes of users and ACLs that the sender knows already."""
+WINDOW_SIZE: Final = 4096
+"""A request may be overtaken by almost so many others of its sender, which has at most 256 under way to a node."""
+
+
+class SequenceWindow:
+    """Recognizes numbers that were seen before, in fixed memory, so that a request between nodes is accepted once.
+
+    Each number has the place `number % WINDOW_SIZE` in a ring, which remembers the highest number so far.
+    """
+
+    __slots__ = ("_highest",)
+
+    def __init__(self) -> None:
+        self._highest = array("Q", bytes(8 * WINDOW_SIZE))
+
+    def accept(self, number: int) -> bool:
+        """Whether the number, from 1 on, is new and not too old; it is not new the next time."""
+        place = number % WINDOW_SIZE
+        if number <= self._highest[place]:
+            return False
+        self._highest[place] = number
+        return True
 
 
 class _Claim(NamedTuple):

@@ -12,15 +12,14 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from api.http.openapi.document import Logins, make_document
-from api.http.openapi.operations import operations
 from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
 from api.http.routing.context import context_of
-from api.http.routing.route import routes_of
+from api.http.routing.route import Route, routes_of
 from metadata.access.access_state import AccessControl
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable, Hashable, Iterable
 
     from aiohttp import web
 
@@ -55,3 +54,16 @@ def _logins(context: Context) -> Logins:
         certificate=settings.principal_of_certificate is not None,
         are_optional=not settings.needs_login and node.authorizer.control is not AccessControl.ON,
     )
+
+
+def operations(routes: Iterable[Route]) -> str:
+    """Return the console's table of operations, an ES module with the method and path of each by its name.
+
+    Its paths mean this cluster; those below `/v3/clusters/-/` are relative.
+    """
+    table = {
+        route.name: (route.method, route.path.replace("{cluster_id}", "-").removeprefix("/v3/clusters/-/"))
+        for route in routes
+        if route.name
+    }
+    return f"export const OPERATIONS = {msgspec.json.encode(table).decode()};\n"

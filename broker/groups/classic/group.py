@@ -17,7 +17,6 @@ from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Committed, Effects, Failed, LogRecord, Now, Write
 from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.fencing import commit_error, find_current_member, find_member
-from broker.groups.classic.gathering import Gathering
 from broker.groups.classic.group_answers import join_response, rejoin_response, sync_response
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
@@ -28,6 +27,30 @@ from wire.errors import ErrorCode
 from wire.identifiers import NO_MEMBER
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+
+
+class Gathering:
+    """How long a new group waits for members: a delay after each new one, at most the rebalance timeout.
+
+    So members that start together join the same generation (`group.initial.rebalance.delay.ms`, KIP-134). The caller
+    keeps the deadline: first `delay_ms`, then what `more_ms` returns.
+    """
+
+    __slots__ = ("_delay_ms", "_left_ms", "has_newcomer")
+
+    def __init__(self, delay_ms: int, timeout_ms: int) -> None:
+        self._delay_ms = delay_ms
+        self._left_ms = timeout_ms - delay_ms
+        self.has_newcomer = False
+
+    def more_ms(self) -> int:
+        """How much longer to wait at the deadline; 0: no longer."""
+        if not self.has_newcomer:
+            return 0
+        more_ms = min(self._delay_ms, self._left_ms)
+        self._left_ms -= more_ms
+        self.has_newcomer = False
+        return more_ms
 
 
 class ClassicGroup(ClassicFacts):

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
 
+from archive.group_offsets import GroupOffset, QueueCopy, UnfinishedJobs
 from broker.coordination.effects import LogRecord, Now
 from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState, GroupType
@@ -18,7 +19,7 @@ from broker.groups.kind import Kind, KindRecord, kind_record
 from broker.groups.offsets import OffsetsToCommit, TopicPartition
 from broker.groups.share import records
 from broker.groups.share.settings import Presets
-from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState
+from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState, StoredRange
 from metadata.group_configs import SHARE_SESSION_TIMEOUT
 from metadata.image import Topic
 from wire.errors import ErrorCode
@@ -217,6 +218,20 @@ class ShareGroup(Group):
 
     # ---- states
 
+    def copies(self) -> Iterator[GroupOffset]:
+        """The state of each started partition as a checkpoint keeps it: without locks, epochs and members."""
+        for partition, state in self.partitions():
+            if state.next_offset != NOT_STARTED:
+                queue = QueueCopy(
+                    next_offset=state.next_offset,
+                    unfinished=tuple(map(_unlocked, state.ranges)),
+                    dead_count=state.dead_count,
+                    dropped_count=state.dropped_count,
+                    expired_count=state.expired_count,
+                    has_presets=None if self.presets is None else bool(self.presets),
+                )
+                yield GroupOffset(state.topic_name, partition.partition, state.start_offset, queue=queue)
+
     def started_partitions(self, topic_id: UUID) -> tuple[int, ...]:
         """The partitions in which the group has an offset."""
         if topic_id not in self._started and topic_id in self.states:
@@ -341,3 +356,12 @@ class ShareGroup(Group):
 
 
 SHARE_KIND: Final = Kind(records.VALUES, ShareGroup.load)
+
+
+def _unlocked(stored: StoredRange) -> UnfinishedJobs:
+    """A delivery that was under way does not count."""
+    if stored.state == RecordState.ACQUIRED:
+        return UnfinishedJobs(stored.first_offset, stored.count, stored.delivery_count - 1, "available", 0)
+    return UnfinishedJobs(
+        stored.first_offset, stored.count, stored.delivery_count, RecordState(stored.state).name.lower(), stored.wait_ms
+    )

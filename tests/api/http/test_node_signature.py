@@ -3,8 +3,7 @@
 import aiohttp
 import pytest
 
-from api.http.access.node_signature import NodeSignature
-from api.http.access.sequence_window import SIZE, SequenceWindow
+from api.http.access.node_signature import WINDOW_SIZE, NodeSignature, SequenceWindow
 from api.http.protocol.errors import NODE_ONLY
 from api.http.protocol.node_headers import FORWARDED, IDENTITY, NODE_HEADERS
 from metadata.access.access_state import AccessControl
@@ -152,5 +151,5 @@ async def test_a_cluster_without_a_secret_believes_every_client(two_nodes, sent)
 def test_numbers_are_new_once_in_any_order():
     window = SequenceWindow()
     assert [True, False, True, True, False] == [window.accept(number) for number in (5, 5, 3, 4, 3)]
-    assert window.accept(3 + SIZE)
+    assert window.accept(3 + WINDOW_SIZE)
     assert not window.accept(3)

@@ -10,11 +10,10 @@ from typing import Any, Final
 import pytest
 
 from broker.replication.divergence import ReplicaLog
-from broker.replication.fetcher import FETCH_VERSION, STALE_POLL_S, LeaderFetcher
+from broker.replication.fetcher import FETCH_VERSION, GATHER_MS, GATHERED_BYTES_MAX, STALE_POLL_S, LeaderFetcher
 from broker.replication.follower import FetchPosition, PartitionFollower
 from broker.replication.leader_connection import open_connection
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
-from broker.replication.round_size import GATHER_MS, GATHERED_BYTES_MAX
 from metadata.delta import Delta
 from metadata.image import Endpoint, Image
 from tests.broker.replication.brokers import (
