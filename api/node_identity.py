@@ -8,7 +8,7 @@ from typing import Final
 from api.exit_messages import StartError, cannot_join_quorum
 from api.systemd import Systemd
 from broker.configuration.config_values import ConfigError, is_loopback
-from broker.configuration.jaas import jaas_users
+from broker.configuration.from_kafka.jaas import jaas_users
 from broker.configuration.meta_properties import (
     META_PROPERTIES,
     Formation,

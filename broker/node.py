@@ -21,13 +21,13 @@ from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
 from broker.cluster_image import ClusterImage, OnImage
-from broker.configuration.controller_settings import controller_settings_of
 from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
 from broker.configuration.node_config import NodeConfig
 from broker.controller.active_controller import ActiveController
 from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
+from broker.controller.controller_settings import controller_settings_of
 from broker.controller.damage_reports import DamageReports
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
@@ -37,17 +37,17 @@ from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.full_disk_handover import FullDiskHandover
+from broker.handovers.full_disk_handover import FullDiskHandover
+from broker.handovers.leadership_handover import LeadershipHandover
+from broker.handovers.preferred_handover import PreferredHandover
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
-from broker.leadership_handover import LeadershipHandover
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
-from broker.preferred_handover import PreferredHandover
 from broker.quorum_membership import hand_quorum_over, update_peers
 from broker.reconciler import Reconciler
-from broker.recovery import Recovery
+from broker.recovering.recovery import Recovery
 from broker.remote.context import RemoteContext
 from broker.remote.remote_storage import RemoteStorage
 from broker.replication.fetch_settings import FetchSettings

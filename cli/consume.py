@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final, Self
 
 import click
 
+from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
-from cli.completion import complete_groups, complete_topics
 from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.group_consumer import GroupConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template

@@ -7,11 +7,11 @@ from typing import Any, Final
 import click
 
 from cli.client.cluster_partitions import without_links
+from cli.client.completion import complete_groups, complete_topics
 from cli.client.configs import change_or_show
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.client.node_servers import add_nodes
-from cli.completion import complete_groups, complete_topics
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span

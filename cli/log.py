@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from broker.configuration.config import ConfigError, load_config
-from cli.completion import complete_topics
+from cli.client.completion import complete_topics
 from cli.local.data_directory import display_path, read_cluster
 from cli.records.log_dump import dump_batches
 from cli.records.log_export import Export

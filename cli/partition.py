@@ -14,8 +14,8 @@ from cli.client.cluster_partitions import (
     list_partitions,
     state_of,
 )
+from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
-from cli.completion import complete_topics
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, print_rows, size

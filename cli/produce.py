@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import click
 
+from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
-from cli.completion import complete_topics
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import ProduceOptions, Producer, Receipts

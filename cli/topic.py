@@ -7,10 +7,10 @@ import click
 
 from cli.client.cluster_partitions import internal_option, without_links
 from cli.client.cluster_partitions import list_topics as topics_of
+from cli.client.completion import complete_topics
 from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
-from cli.completion import complete_topics
 from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 import click
 
 from cli.client.cluster_partitions import Row, name_of, parse_partition, topic_path, without_links
+from cli.client.completion import complete_partitions, complete_transactions
 from cli.client.http_client import CLUSTER, HttpClient, segment
-from cli.completion import complete_partitions, complete_transactions
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup

@@ -4,9 +4,9 @@ import shutil
 
 import click
 
+from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
-from cli.completion import complete_groups, complete_topics
 from cli.jobs.worker import SLOTS_MAX, Worker
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current

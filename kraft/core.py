@@ -25,7 +25,6 @@ from typing import Any, Protocol
 from crc32c import crc32c
 from pysyncobj import SyncObjConf
 
-from kraft.disk import Disk, PosixDisk
 from kraft.entry_kinds import EntryKind
 from kraft.errors import (
     DamagedError,
@@ -36,8 +35,9 @@ from kraft.errors import (
     UnreadableStateError,
     WrongVotersError,
 )
+from kraft.files.disk import Disk, PosixDisk
+from kraft.files.journal import FILE_NAME as JOURNAL_FILE
 from kraft.formation import open_journal
-from kraft.journal import FILE_NAME as JOURNAL_FILE
 from kraft.pinned_syncobj import LEADER
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.raft_messages import RaftMessage

@@ -18,7 +18,7 @@ Invariants
 import math
 from typing import Any
 
-from kraft.journal import DurableJournal
+from kraft.files.journal import DurableJournal
 from kraft.pinned_syncobj import CANDIDATE, FOLLOWER, LEADER, PinnedSyncObj
 from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage

@@ -11,15 +11,15 @@ from collections.abc import Callable
 from pathlib import Path
 from uuid import UUID, uuid4
 
-from kraft import journal as journal_file
 from kraft import snapshot as snapshot_file
-from kraft import term_and_vote as term_and_vote_file
-from kraft.disk import Disk, finish_moves, move_files
 from kraft.entry_kinds import EntryKind
 from kraft.errors import DamagedError
-from kraft.journal import DurableJournal, Entry
+from kraft.files import journal as journal_file
+from kraft.files import term_and_vote as term_and_vote_file
+from kraft.files.disk import Disk, finish_moves, move_files
+from kraft.files.journal import DurableJournal, Entry
+from kraft.files.term_and_vote import TermAndVote
 from kraft.quorum_config import QuorumConfig
-from kraft.term_and_vote import TermAndVote
 from kraft.voter_directories import encode_changes, formation
 
 FILE_NAMES = (snapshot_file.FILE_NAME, term_and_vote_file.FILE_NAME, journal_file.FILE_NAME)

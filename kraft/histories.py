@@ -11,7 +11,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from kraft.journal import DurableJournal
+from kraft.files.journal import DurableJournal
 from kraft.raft_messages import RaftMessage
 
 DIGEST_ENTRIES: Final = 16

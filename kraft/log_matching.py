@@ -7,7 +7,7 @@ order messages arrive, nor a committed one. The caller has checked that both log
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kraft.journal import DurableJournal, Entry
+from kraft.files.journal import DurableJournal, Entry
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar, overload
 import pysyncobj.syncobj
 from pysyncobj import SyncObj, SyncObjConf
 
-from kraft.journal import DurableJournal
+from kraft.files.journal import DurableJournal
 from kraft.voters import Voter
 
 PREFIX = "_SyncObj__"

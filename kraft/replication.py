@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterable
 from typing import Any
 from uuid import UUID
 
-from kraft.disk import Disk
 from kraft.elections import OBSERVER_HEARTBEAT_S, Elections
+from kraft.files.disk import Disk
+from kraft.files.journal import Entry
 from kraft.histories import ForeignVoters, contradicts, digest_up_to
-from kraft.journal import Entry
 from kraft.log_matching import Match, are_contiguous, match_entries
 from kraft.pinned_syncobj import LEADER
 from kraft.raft_messages import RaftMessage

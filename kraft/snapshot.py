@@ -12,8 +12,8 @@ from uuid import UUID
 import crc32c
 import msgspec
 
-from kraft.disk import Disk, write_atomically
 from kraft.errors import DamagedError
+from kraft.files.disk import Disk, write_atomically
 from kraft.voter_set import VoterSet
 
 FILE_NAME = "snapshot"

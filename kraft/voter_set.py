@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft.entry_kinds import EntryKind
-from kraft.journal import DurableJournal, Entry
+from kraft.files.journal import DurableJournal, Entry
 
 VOTERS_MAX: Final = 7
 ORIGIN_BYTES: Final = 16

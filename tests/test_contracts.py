@@ -35,7 +35,7 @@ VIOLATIONS = [
     ("log-is-driven", {"logstore/__init__.py": "from time import monotonic"}),
     ("disk-port", {"logstore/__init__.py": "import os"}),
     ("log-interface", {"broker/__init__.py": "from logstore.log import damage"}),
-    ("group-interface", {"api/http/groups.py": "import broker.groups.classic"}),
+    ("group-interface", {"api/http.py": "import broker.groups.classic"}),
     (
         "no-circles",
         {

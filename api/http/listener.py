@@ -23,7 +23,7 @@ from api.http.routing.dispatch import DISPATCHER
 from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
-from kraft.closing_ports import close_port
+from kraft.sockets.closing_ports import close_port
 
 if TYPE_CHECKING:
     from ssl import SSLContext

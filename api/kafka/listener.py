@@ -17,7 +17,7 @@ from api.kafka.order.served_api import ServedApi
 from api.kafka.registry import SERVED, VERSIONS
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
-from kraft.closing_ports import close_port
+from kraft.sockets.closing_ports import close_port
 from wire.connection import ReceiveBuffers
 
 CHECK_S: Final = 1.0

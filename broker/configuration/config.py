@@ -19,15 +19,15 @@ from broker.configuration.config_keys import (
     KEYS,
     PATH_KEYS,
 )
-from broker.configuration.config_providers import ConfigProviders, is_of_providers
 from broker.configuration.config_rules import assemble
 from broker.configuration.config_values import ConfigError, Listener, split_list
 from broker.configuration.declaration import HIDDEN
-from broker.configuration.jaas import is_jaas
+from broker.configuration.from_kafka.config_providers import ConfigProviders, is_of_providers
+from broker.configuration.from_kafka.jaas import is_jaas
+from broker.configuration.from_kafka.prohibitions import is_only_reported, unmet_prohibitions, with_valid_values
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
-from broker.configuration.prohibitions import is_only_reported, unmet_prohibitions, with_valid_values
 from broker.configuration.units import without_unit
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]

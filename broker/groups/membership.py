@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from broker.event_log import logger
 from broker.groups.classic.assignors import ASSIGNORS
-from broker.groups.classic.consumer_protocol import (
+from broker.groups.classic.member import Joining
+from broker.groups.consumer_protocol import (
     Subscription,
     decode_assignment,
     decode_subscription,
     encode_assignment,
     encode_subscription,
 )
-from broker.groups.classic.member import Joining
 from broker.groups.group import CONSUMER
 from broker.groups.host import GroupHost
 from broker.node_context import NodeContext

@@ -9,8 +9,8 @@ from urllib.parse import urlencode
 
 import click
 
+from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS
-from cli.acl import notice_control
 from cli.client.bootstrap import servers
 from cli.client.http_client import CLUSTER, HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, command_config

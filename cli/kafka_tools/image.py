@@ -7,7 +7,7 @@ from typing import Final
 
 from broker.configuration.config_file import read_config_file
 from broker.configuration.config_values import ConfigError
-from broker.configuration.container_settings import ContainerSettings, container_settings
+from broker.configuration.from_kafka.container_settings import ContainerSettings, container_settings
 from cli.client.bootstrap import LOOPBACK_HOSTS, Server
 
 START_SCRIPT: Final = Path("/etc/kafka/docker/launch")

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import click
 
+from cli.client.completion import complete_topics
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.other_registry import registry_client
-from cli.completion import complete_topics
 from cli.copying.arguments import topic_pattern
 from cli.mirroring import promotion
 from cli.mirroring.mirror_run import MirrorChoices, MirrorRun

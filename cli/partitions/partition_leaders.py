@@ -22,8 +22,8 @@ from cli.client.cluster_partitions import (
     parse_selection,
     partitions_of,
 )
+from cli.client.completion import complete_partitions
 from cli.client.http_client import HttpClient
-from cli.completion import complete_partitions
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows

@@ -28,8 +28,8 @@ from cli.client.cluster_partitions import (
     reassignments,
     target_of,
 )
+from cli.client.completion import complete_topics
 from cli.client.http_client import CLUSTER, HttpClient
-from cli.completion import complete_topics
 from cli.partitions.plan_file import Plan, read_plan
 from cli.partitions.reassignment_watch import ReassignmentWatch
 from cli.terminal.failure import ExitCode, Failure

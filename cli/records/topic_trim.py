@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli.client.cluster_partitions import topic_path
+from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
-from cli.completion import complete_topics
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.offsets import Point, parse_span

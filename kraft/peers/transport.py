@@ -24,7 +24,6 @@ from pysyncobj.transport import Transport
 
 from kraft.background.backoff import Backoff
 from kraft.background.tasks import Tasks, raise_bug
-from kraft.closing_ports import close_port
 from kraft.peers.addresses import Addresses
 from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
 from kraft.peers.frames import (
@@ -44,6 +43,7 @@ from kraft.peers.mutual_tls import is_certificate_of, renewed_contexts
 from kraft.peers.origins import is_dated
 from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
+from kraft.sockets.closing_ports import close_port
 from kraft.status import MemberClaim
 from kraft.voter_set import Address, Lineage, Peer, VoterSet
 from kraft.voters import Voter

@@ -17,9 +17,9 @@ from uuid import UUID
 import pytest
 
 from cli.local.ports import free_ports
-from kraft import journal
-from kraft.disk import PosixDisk
 from kraft.entry_kinds import EntryKind
+from kraft.files import journal
+from kraft.files.disk import PosixDisk
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse

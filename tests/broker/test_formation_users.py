@@ -8,7 +8,7 @@ import click
 import pytest
 
 from broker.configuration.config import ConfigError, load_config
-from broker.configuration.jaas import jaas_users
+from broker.configuration.from_kafka.jaas import jaas_users
 from broker.configuration.meta_properties import format_directory, new_cluster_id
 from broker.formation.formation_users import FORMATION_USERS, create_users, plan_users, with_credentials
 from cli.kafka_tools.storage import kafka_storage

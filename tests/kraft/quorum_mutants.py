@@ -10,9 +10,9 @@ from typing import Any
 from unittest.mock import patch
 
 from kraft.core import Core, Outcome
-from kraft.disk import NEW_SUFFIX, Disk
 from kraft.errors import DamagedError
-from kraft.journal import DurableJournal
+from kraft.files.disk import NEW_SUFFIX, Disk
+from kraft.files.journal import DurableJournal
 from kraft.pinned_syncobj import LEADER
 from tests.kraft.fuzz_quorum import run_seed
 from tests.kraft.simulated_cluster import CommittedIsLostError, NodeFailedError, StaleBarrierError, TwoLeadersError
@@ -72,7 +72,7 @@ def votes_are_not_synced() -> Iterator[None]:
         disk.rename(name + NEW_SUFFIX, name)
         disk.sync_directory()
 
-    with patch("kraft.term_and_vote.write_atomically", write):
+    with patch("kraft.files.term_and_vote.write_atomically", write):
         yield
 
 
@@ -84,7 +84,7 @@ def votes_names_are_not_synced() -> Iterator[None]:
         file.sync()
         disk.rename(name + NEW_SUFFIX, name)
 
-    with patch("kraft.term_and_vote.write_atomically", write):
+    with patch("kraft.files.term_and_vote.write_atomically", write):
         yield
 
 

@@ -1,6 +1,6 @@
 """A directory in memory that forgets, at a crash, what was not synced, and that can fail or lose power at any step.
 
-It implements kraft.disk.Disk. At a crash: of appended but unsynced bytes any prefix survives, perhaps with a page of
+It implements the `Disk` port. At a crash: of appended but unsynced bytes any prefix survives, perhaps with a page of
 zeros in it; of unsynced creations and renames any prefix in order survives.
 """
 
@@ -74,7 +74,7 @@ class SimulatedDisk:
         self.cut_power_at = None
         self.is_locked = False
 
-    # kraft.disk.Disk
+    # kraft.files.disk.Disk
 
     def path(self, name: str) -> str:
         return f"/simulated/{name}"

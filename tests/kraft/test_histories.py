@@ -7,8 +7,8 @@ import pytest
 from crc32c import crc32c
 
 from kraft.core import Core
-from kraft.disk import PosixDisk
 from kraft.errors import WrongVotersError
+from kraft.files.disk import PosixDisk
 from kraft.formation import open_journal
 from kraft.histories import LEADS_S
 from kraft.peers.transport import PeerTransport

@@ -7,10 +7,10 @@ from uuid import UUID
 
 import pytest
 
-from kraft.disk import PosixDisk, write_atomically
 from kraft.errors import DamagedError
-from kraft.journal import DurableJournal
-from kraft.term_and_vote import TermAndVote
+from kraft.files.disk import PosixDisk, write_atomically
+from kraft.files.journal import DurableJournal
+from kraft.files.term_and_vote import TermAndVote
 from tests.kraft.simulated_disk import PowerCut, SimulatedDisk
 
 BASE = (b"\x01", 1, 0)

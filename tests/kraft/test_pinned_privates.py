@@ -13,7 +13,7 @@ from pysyncobj.journal import Journal
 
 from kraft import pinned_syncobj
 from kraft.core import Core
-from kraft.journal import DurableJournal
+from kraft.files.journal import DurableJournal
 from kraft.pinned_syncobj import PinnedSyncObj, Private
 from tests.kraft.simulated_cluster import simulated
 

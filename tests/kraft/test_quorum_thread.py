@@ -12,8 +12,8 @@ import time
 
 import pytest
 
-from kraft.disk import PosixFile
 from kraft.errors import OutcomeUnknown
+from kraft.files.disk import PosixFile
 from kraft.loop_call_queue import LoopCallQueue
 from kraft.quorum import RaftQuorum
 from tests.kraft.quorum_clusters import PATIENT, ThreadCluster

@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 
-from kraft.unsent_bytes import unacknowledged_bytes, unsent_bytes
+from kraft.sockets.unsent_bytes import unacknowledged_bytes, unsent_bytes
 from tests.kraft.peer_authority import Authority
 from tests.waiting import until
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from broker.configuration.config import load_config
-from broker.configuration.controller_settings import controller_settings_of
+from broker.controller.controller_settings import controller_settings_of
 from metadata import codec
 from metadata.answers import AdminAnswer, Answer, Done, HeartbeatAnswer, Refused
 from metadata.applying.apply import apply

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import msgspec
 
-from broker.groups.classic.consumer_protocol import decode_assignment, decode_subscription
+from broker.groups.consumer_protocol import decode_assignment, decode_subscription
 from broker.groups.group import CONSUMER
 from broker.groups.kind import KindRecord
 from broker.groups.kinds import read_kind_record

@@ -1,4 +1,4 @@
-"""The pause of all Kafka clients while a stopping broker's leaderships move (`broker.leadership_handover`).
+"""The pause of all Kafka clients while a stopping broker's leaderships move (`broker.handovers.leadership_handover`).
 
 Requests are not handled and answers are not sent during it. Connections of other brokers go on.
 """

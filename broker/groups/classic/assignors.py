@@ -9,7 +9,7 @@ import bisect
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from broker.groups.classic.consumer_protocol import Subscription
+from broker.groups.consumer_protocol import Subscription
 from broker.groups.offsets import TopicPartition
 from wire.identifiers import NO_GENERATION
 

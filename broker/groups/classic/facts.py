@@ -2,8 +2,8 @@
 
 from collections.abc import Collection
 
-from broker.groups.classic.consumer_protocol import decode_assignment, decode_topics
 from broker.groups.classic.member import NO_BYTES, Members
+from broker.groups.consumer_protocol import decode_assignment, decode_topics
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
 from broker.groups.offsets import TopicPartition
 from wire.codec import DecodeError

@@ -8,12 +8,12 @@ JoinGroup again whenever it has a step to take.
 from collections.abc import Callable
 
 from broker.coordination.effects import Now
-from broker.groups.classic.consumer_protocol import Subscription, decode_subscription, encode_assignment
 from broker.groups.classic.member import Joining
 from broker.groups.consumer.facts import NO_TARGET
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.consumer.holding import AssignmentState
 from broker.groups.consumer.members import Interest, Member
+from broker.groups.consumer_protocol import Subscription, decode_subscription, encode_assignment
 from broker.groups.group import CONSUMER
 from wire.codec import DecodeError
 from wire.errors import ErrorCode

@@ -8,12 +8,6 @@ from typing import Final
 
 from broker.coordination.effects import Now
 from broker.groups.assigning.subscriptions import Partition
-from broker.groups.classic.consumer_protocol import (
-    decode_assignment,
-    decode_subscription,
-    encode_assignment,
-    has_user_data,
-)
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.group_value import stored_value
 from broker.groups.classic.member import Member as ClassicMember
@@ -21,6 +15,12 @@ from broker.groups.consumer.facts import FIRST_EPOCH
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.consumer.holding import AssignmentState, CurrentAssignment
 from broker.groups.consumer.members import Interest, Member
+from broker.groups.consumer_protocol import (
+    decode_assignment,
+    decode_subscription,
+    encode_assignment,
+    has_user_data,
+)
 from broker.groups.context import GroupContext
 from broker.groups.group import CONSUMER, GroupState
 from broker.groups.records import group_record

@@ -8,8 +8,8 @@ from typing import Final
 
 from broker.groups.assigning.assignors import ASSIGNORS, DEFAULT_ASSIGNOR
 from broker.groups.assigning.subscriptions import Partition, Topics
-from broker.groups.classic.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.consumer.members import Member, Members
+from broker.groups.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.context import GroupContext
 from broker.groups.group import CONSUMER, Group, GroupMember, GroupType
 from broker.groups.offsets import OffsetsToCommit, TopicPartition

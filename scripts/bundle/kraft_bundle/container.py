@@ -1,6 +1,6 @@
 """The process of the container image: `python -P -m kraft_bundle.container` runs a node, with `--health` it asks it.
 
-It stands in for `apache/kafka`: `broker/configuration/container_settings.py` translates the environment, and
+It stands in for `apache/kafka`: `broker/configuration/from_kafka/container_settings.py` translates the environment, and
 settings can be mounted as `/mnt/shared/config/server.properties`. The process is number 1 of its container, which the
 kernel ends by SIGTERM only if it handles that signal.
 """
@@ -16,7 +16,7 @@ from kraft_bundle.launcher import put_packages_first
 
 if TYPE_CHECKING:
     from broker.configuration.config_values import Listener
-    from broker.configuration.container_settings import ContainerSettings
+    from broker.configuration.from_kafka.container_settings import ContainerSettings
 
 MOUNTED_SETTINGS = Path("/mnt/shared/config/server.properties")
 READY_LINE = "kraft: [KafkaServer id={}] started: Kafka Server started, Transitioning from RECOVERY to RUNNING"
@@ -45,7 +45,7 @@ def _exit_at_once(number: int, _frame: object) -> NoReturn:
 
 def _settings() -> "ContainerSettings":
     from broker.configuration.config_file import read_config_file  # noqa: PLC0415 - as above
-    from broker.configuration.container_settings import container_settings  # noqa: PLC0415 - as above
+    from broker.configuration.from_kafka.container_settings import container_settings  # noqa: PLC0415 - as above
 
     in_file = read_config_file(MOUNTED_SETTINGS) if MOUNTED_SETTINGS.exists() else []
     return container_settings(os.environ, {one.key: one.value for one in in_file}, socket.gethostname())

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from api.http.reads.group_records import decode_group_record
-from broker.groups.classic.consumer_protocol import encode_assignment, encode_subscription
+from broker.groups.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.records import GroupMetadataValue, MemberMetadata, group_record, offset_record
 from tests.api.http.sent_batches import send

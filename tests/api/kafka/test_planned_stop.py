@@ -10,8 +10,8 @@ import pytest
 from msgspec import structs
 
 from api.kafka.flow import stalled_producers
-from broker import leadership_handover
 from broker.groups.host import OFFSETS_TOPIC
+from broker.handovers import leadership_handover
 from broker.transactions.transaction import State, TransactionPartition
 from metadata.requests import ElectLeadersRequest, Heartbeat, PartitionName
 from tests.api.kafka.group_requests import joining, stable

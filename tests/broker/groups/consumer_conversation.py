@@ -2,8 +2,8 @@
 
 from uuid import UUID
 
+from broker.groups import consumer_protocol
 from broker.groups.assigning.subscriptions import by_topic
-from broker.groups.classic import consumer_protocol
 from broker.groups.consumer.heartbeats import Heartbeat, Matches
 from broker.groups.offsets import TopicPartition
 from tests.broker.groups.conversation import Conversation, image_with

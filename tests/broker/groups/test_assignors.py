@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from broker.groups.classic.assignors import ASSIGNORS, assign_ranges, assign_round_robin, assign_sticky
-from broker.groups.classic.consumer_protocol import (
+from broker.groups.consumer_protocol import (
     Subscription,
     decode_assignment,
     decode_subscription,

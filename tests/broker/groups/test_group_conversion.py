@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.groups.classic import consumer_protocol
+from broker.groups import consumer_protocol
 from broker.groups.group import GroupState, GroupType
 from tests.broker.groups.consumer_conversation import Classic, Consumer, conversation, fail_over, protocols
 from wire.errors import ErrorCode

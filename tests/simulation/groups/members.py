@@ -5,8 +5,8 @@ from abc import ABC, abstractmethod
 from collections import deque
 from typing import Any, Final
 
+from broker.groups import consumer_protocol
 from broker.groups.assigning.subscriptions import Partition, by_topic
-from broker.groups.classic import consumer_protocol
 from broker.groups.classic.assignors import assign_sticky
 from broker.groups.group import CONSUMER
 from broker.groups.host import OFFSETS_TOPIC

@@ -10,7 +10,7 @@ from typing import Final
 
 from broker.disks.disk_space import reported_path
 from broker.event_log import logger
-from broker.leadership_handover import LeadershipHandover
+from broker.handovers.leadership_handover import LeadershipHandover
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.replication.replica import Replica

@@ -14,10 +14,10 @@ import click
 
 from broker.configuration.saved_text import NotTextError, decode_text
 from cli.client.bootstrap import keep_password
+from cli.client.completion import complete_users
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.client.login import read_password_file
-from cli.completion import complete_users
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -25,10 +25,10 @@ from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, print_document, print_rows
 
 COMMANDS: Final = {
-    "create": ("cli.user:create", "Create a user with a password."),
-    "list": ("cli.user:list_all", "List the users."),
-    "password": ("cli.user:password", "Replace a user's password."),
-    "delete": ("cli.user:delete", "Delete users."),
+    "create": ("cli.access.user:create", "Create a user with a password."),
+    "list": ("cli.access.user:list_all", "List the users."),
+    "password": ("cli.access.user:password", "Replace a user's password."),
+    "delete": ("cli.access.user:delete", "Delete users."),
 }
 PATH: Final = f"{CLUSTER}/users"
 COLUMNS: Final = (Column("USER", "user_name"), Column("MECHANISMS", "mechanisms"))

@@ -8,8 +8,8 @@ import struct
 
 import crc32c
 
-from kraft.disk import Disk, write_atomically
 from kraft.errors import DamagedError
+from kraft.files.disk import Disk, write_atomically
 
 FILE_NAME = "term-and-vote"
 _MAGIC = b"KRFTVOTE"

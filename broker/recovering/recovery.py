@@ -1,4 +1,4 @@
-"""`kraft quorum recover`, and this node's answers to the questions of `peer_questions.py` (S22).
+"""`kraft quorum recover`, and this node's answers to the questions of `broker/peer_questions.py` (S22).
 
 Any node takes the command, registered or not, and passes it to the controller, or to `lost_majority.py` if there is
 none. The controller asks all connected nodes for their logs, and commits the plan of `recovery_plan.py`. An interrupted
@@ -16,7 +16,6 @@ from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.lost_majority import LostMajority
 from broker.node_context import NodeContext
 from broker.peer_questions import (
     AskPlacement,
@@ -31,6 +30,7 @@ from broker.peer_questions import (
     RunRecovery,
     ask,
 )
+from broker.recovering.lost_majority import LostMajority
 from broker.replication.log_comparison import batch_at
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from logstore.partition_log import PartitionLog

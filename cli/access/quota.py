@@ -15,9 +15,9 @@ from cli.terminal.rendering import Column, print_rows, size
 
 PATH: Final = f"{CLUSTER}/quotas"
 COMMANDS: Final = {
-    "set": ("cli.quota:set_quota", "Limit a user, an application or an address."),
-    "list": ("cli.quota:list_quotas", "List the quotas."),
-    "delete": ("cli.quota:delete", "Delete a quota."),
+    "set": ("cli.access.quota:set_quota", "Limit a user, an application or an address."),
+    "list": ("cli.access.quota:list_quotas", "List the quotas."),
+    "delete": ("cli.access.quota:delete", "Delete a quota."),
 }
 EXAMPLES: Final = """\b
 Examples:

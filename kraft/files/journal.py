@@ -18,9 +18,9 @@ from uuid import UUID
 import crc32c
 from pysyncobj.journal import Journal
 
-from kraft.disk import Disk, File, write_atomically
 from kraft.errors import DamagedError
-from kraft.term_and_vote import TermAndVote
+from kraft.files.disk import Disk, File, write_atomically
+from kraft.files.term_and_vote import TermAndVote
 
 FILE_NAME = "journal"
 Entry = tuple[bytes, int, int]

@@ -19,15 +19,15 @@ from cli.access.acl_words import (
     sentence,
     who,
 )
+from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import CLUSTER as CLUSTER_PATH
 from cli.client.http_client import HttpClient
-from cli.completion import complete_groups, complete_topics
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, print_rows
 
-_HERE: Final = "cli.acl"
+_HERE: Final = "cli.access.acl"
 COMMANDS: Final = {
     "grant": (f"{_HERE}:grant", "Let a user do something, or forbid it."),
     "revoke": (f"{_HERE}:revoke", "Take rights back."),

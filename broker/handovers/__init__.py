@@ -1,0 +1,1 @@
+"""How a broker gives its leaderships to other replicas, and when."""

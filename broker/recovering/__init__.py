@@ -1,0 +1,1 @@
+"""`kraft quorum recover`: the cluster goes on from older metadata, or without its former majority."""

@@ -1,0 +1,1 @@
+"""What asyncio lacks for closing ports and watching connections, for every listener of a node."""
