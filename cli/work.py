@@ -55,6 +55,7 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> 
       KRAFT_TOPIC  KRAFT_PARTITION  KRAFT_OFFSET  KRAFT_DELIVERY_COUNT
       KRAFT_KEY      unset without a key, or if it is too long or has a NUL
       KRAFT_HEADERS  as JSON; unset if that is too long
+      KRAFT_RUN_ID   marks the processes of this run of the command
 
     \b
     Its exit code says what becomes of the job
@@ -63,8 +64,9 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> 
       another  it runs again after 1 s, 10 s, 1 min and 5 min, then as with 65
 
     A new group begins with the oldest record; kraft group config changes that and the delays. A job may run for any
-    time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. The
-    worker waits for a cluster that is away, or with --timeout for that long.
+    time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. When a
+    job fails or is ended, all processes that it has started are ended too. The worker waits for a cluster that is
+    away, or with --timeout for that long.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
     if not arguments:

@@ -1,19 +1,23 @@
 """The processes of jobs: their input and environment, and their end.
 
-Each runs in a session of its own, so that Ctrl-C reaches only the worker, and a signal for a job reaches its children.
-Invariant: no job outlives its worker, since another worker gets it then. A small shell waits for the worker's end,
-however that comes, and kills the jobs that still run.
+Each command runs in a session of its own, so that Ctrl-C reaches only the worker.
+Invariant: no job outlives its worker, since another worker gets it then. A small shell, the guard, waits for the
+worker's end, however that comes, and has all processes of the unfinished jobs killed.
 """
 
 import contextlib
 import errno
 import os
-import signal
 import subprocess
+import sys
+import tempfile
 import threading
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
+from cli.jobs import job_processes
+from cli.jobs.job_processes import RUN_ID_VARIABLE, Run, end_runs
 from cli.records.record_format import ConsumedRecord, json_headers
 from cli.terminal.rendering import json_text
 
@@ -21,9 +25,23 @@ SHELL: Final = "/bin/sh"
 VARIABLE_BYTES_MAX: Final = 120 * 1024
 """Linux starts no process with a variable of 128 KiB."""
 KILL_AFTER_S: Final = 3.0
-_GUARD: Final = 'while read -r line; do groups=$line; done; [ -z "$groups" ] || kill -s KILL -- $groups 2>/dev/null'
+_GUARD: Final = """
+while read -r line; do runs=$line; done
+[ -z "$runs" ] || "$@" $runs || for run in $runs; do kill -s KILL -- "-${run%:*}"; done 2>/dev/null
+"""
+"""Each line names all unfinished runs. The arguments are the program that ends runs; if it fails, for instance because
+Kraft was uninstalled meanwhile, the shell kills at least their process groups."""
 
-Process = subprocess.Popen[bytes]
+
+@dataclass(eq=False, slots=True)
+class Command:
+    """The command of one job, from `Commands.start` to `Commands.forget`."""
+
+    process: subprocess.Popen[bytes]
+    run: Run
+    ending: threading.Lock = field(default_factory=threading.Lock)
+    """Held while a thread ends the command's processes."""
+    is_ended: bool = False
 
 
 class Commands:
@@ -32,23 +50,22 @@ class Commands:
     def __init__(self, arguments: Sequence[str]) -> None:
         self._arguments = list(arguments)
         self._lock = threading.Lock()
-        self._running: set[Process] = set()
+        self._running: set[Command] = set()
         self._is_aborted = False
-        self._guard: Process | None = None
+        self._guard: subprocess.Popen[bytes] | None = None
         with contextlib.suppress(FileNotFoundError):  # an image without a shell: there the worker is the only process
             self._guard = subprocess.Popen(  # noqa: S603 - our own script
-                [SHELL, "-c", _GUARD],
+                [SHELL, "-c", _GUARD, SHELL, sys.executable, "-I", "-S", job_processes.__file__],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 bufsize=0,
                 start_new_session=True,
             )
 
-    def start(self, record: ConsumedRecord, delivery_count: int) -> Process | None:
+    def start(self, record: ConsumedRecord, delivery_count: int) -> Command | None:
         """Start the command; None after `abort`. Raises OSError."""
         environment = _environment(record, delivery_count)
-        value = os.fdopen(os.memfd_create("job"), "w+b")  # a file, so that the command need not read it
-        with value, self._lock:
+        with _input_file() as value, self._lock:
             if self._is_aborted:
                 return None
             value.write(record.value or b"")
@@ -64,52 +81,74 @@ class Commands:
             finally:
                 self._inform_guard()
 
-    def _spawn(self, arguments: list[str], value: BinaryIO, environment: dict[bytes, bytes]) -> Process:
+    def _spawn(self, arguments: list[str], value: BinaryIO, environment: dict[bytes, bytes]) -> Command:
         """The child names itself to the guard before the command runs: the worker may be killed at any moment."""
+        run_id = os.urandom(8).hex()
         process = subprocess.Popen(  # noqa: S603 - the user's command
             arguments,
             stdin=value,
-            env=environment,
+            env=environment | {RUN_ID_VARIABLE: run_id.encode()},
             start_new_session=True,
-            preexec_fn=lambda: self._inform_guard(os.getpid()),  # noqa: PLW1509 - one write, which takes no lock
+            preexec_fn=lambda: self._inform_guard(Run(os.getpid(), run_id)),  # noqa: PLW1509 - one write, with no lock
         )
-        self._running.add(process)
-        return process
+        command = Command(process, Run(process.pid, run_id))
+        self._running.add(command)
+        return command
 
-    def wait(self, process: Process) -> int:
-        """Return the exit code; negative for a signal."""
-        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)  # its id stays taken while `send` may use it
-        with self._lock:
-            self._running.remove(process)
+    def wait(self, command: Command) -> int:
+        """Return the exit code; negative for a signal. Children of the command may still run."""
+        # The command stays a zombie until `forget`, so that no other process gets its pid while `end` may use it.
+        status = os.waitid(os.P_PID, command.run.pid, os.WEXITED | os.WNOWAIT)
+        assert status is not None
+        return status.si_status if status.si_code == os.CLD_EXITED else -status.si_status
+
+    def end(self, command: Command) -> list[int]:
+        """End all processes of the command, with SIGTERM and then SIGKILL, and wait for that.
+
+        Returns the pids of those that could not be ended. If another thread is ending them, this waits for it.
+        """
+        with command.ending:
+            with self._lock:  # waits for an `abort` that is under way
+                if command.is_ended or self._is_aborted:
+                    return []
+            command.is_ended = True
+            return end_runs([command.run], KILL_AFTER_S, lambda: self._is_aborted)
+
+    def forget(self, command: Command) -> None:
+        """Let go of a command that has exited. Those of its processes that still run are left alone from now on."""
+        with command.ending, self._lock:
+            command.is_ended = True
+            self._running.remove(command)
             self._inform_guard()
-        return process.wait()
+        command.process.wait()
 
-    def send(self, process: Process, number: signal.Signals) -> None:
-        """Send a signal to the command and its children, unless it has ended."""
+    def abort(self) -> list[int]:
+        """Kill all processes of all commands, and start no more. Returns the pids of those that could not be ended."""
         with self._lock:
-            if process in self._running:
-                with contextlib.suppress(ProcessLookupError, PermissionError):
-                    os.killpg(process.pid, number)
-
-    def abort(self) -> None:
-        """Kill all commands, and start no more."""
-        with self._lock:
+            if self._is_aborted:
+                return []
             self._is_aborted = True
-            running = list(self._running)
-        for process in running:
-            self.send(process, signal.SIGKILL)
+            return end_runs([command.run for command in self._running])
 
     def close(self) -> None:
         if self._guard is not None:
             self._guard.communicate()
 
-    def _inform_guard(self, *more_pids: int) -> None:
+    def _inform_guard(self, *more_runs: Run) -> None:
         if self._guard is not None and self._guard.stdin is not None:
-            groups = " ".join(f"-{pid}" for pid in (*(one.pid for one in self._running), *more_pids))
+            line = " ".join(map(str, (*(command.run for command in self._running), *more_runs)))
             try:
-                self._guard.stdin.write(groups.encode() + b"\n")
+                self._guard.stdin.write(line.encode() + b"\n")
             except BrokenPipeError:
                 self._guard = None
+
+
+def _input_file() -> BinaryIO:
+    """Return a file without a name for a job's value. Unlike a pipe, it does not need the command to read it."""
+    try:
+        return os.fdopen(os.memfd_create("job"), "w+b")  # in memory, so it needs no folder that we may write
+    except (AttributeError, OSError):  # a Python that was built for an old C library, as conda-forge's is, lacks it
+        return tempfile.TemporaryFile()
 
 
 def _environment(record: ConsumedRecord, delivery_count: int) -> dict[bytes, bytes]:

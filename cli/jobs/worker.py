@@ -1,7 +1,8 @@
 """The loop of `kraft work`: the main thread acquires jobs for the free slots, and each job has a thread.
 
 Invariants: a command starts only under a renewed lock, which outlives the partition's leader; it is ended when that
-lock is lost; a job at its last delivery runs with no other, so that a job which kills the worker takes no other along.
+lock is lost; a job is released only when all its processes have ended; a job at its last delivery runs with no other,
+so that a job which kills the worker takes no other along.
 """
 
 import contextlib
@@ -13,7 +14,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 from cli.client.http_client import CLUSTER, HttpClient, segment
-from cli.jobs.commands import KILL_AFTER_S, Commands, Process
+from cli.jobs.commands import Command, Commands
 from cli.jobs.job_lock import SLOW_ANSWER_S, JobLock, LockLostError
 from cli.records.record_format import ConsumedRecord, parse_records
 from cli.terminal.failure import ExitCode, Failure
@@ -98,7 +99,7 @@ class Worker:
             self._invocation.notice(f"kraft: waiting for {jobs}; another signal ends them")
         while self._running_count:
             if len(self._signals) > 1:
-                self._commands.abort()
+                self._report_survivors(self._commands.abort())
             self._count_ended(wait_s=SIGNAL_S)
         self._commands.close()
         while not self._spare_clients.empty():
@@ -203,35 +204,57 @@ class Worker:
 
     def _run(self, client: HttpClient, lock: JobLock, record: ConsumedRecord, delivery_count: int) -> int:
         """Run the command and send the verdict; returns the exit code. Raises LockLostError and OSError."""
-        code, has_ended, losses = -signal.SIGKILL.value, threading.Event(), list[LockLostError]()
         try:
-            process = self._commands.start(record, delivery_count)
+            command = self._commands.start(record, delivery_count)
         except OSError:
             lock.send(client, "release", lambda: True, delay_ms=0)
             raise
-        if process is not None:
-            keeper = threading.Thread(target=self._keep, args=(lock, process, has_ended, losses), daemon=True)
-            keeper.start()
-            code = self._commands.wait(process)
-            has_ended.set()
-            if losses:
-                raise LockLostError(f"its command was ended: {losses[0]}")
+        if command is None:
+            return self._send_verdict(client, lock, -signal.SIGKILL.value)
+        try:
+            return self._send_verdict(client, lock, self._await_exit(lock, command))
+        except LockLostError:
+            self._end(command)  # also after exit code 0: the job was not accepted, so it will run again
+            raise
+        finally:
+            self._commands.forget(command)
+
+    def _await_exit(self, lock: JobLock, command: Command) -> int:
+        """Keep the lock while the command runs; returns the exit code. Raises LockLostError."""
+        has_ended, losses = threading.Event(), list[LockLostError]()
+        threading.Thread(target=self._keep, args=(lock, command, has_ended, losses), daemon=True).start()
+        code = self._commands.wait(command)
+        if code:
+            self._end(command)  # under the lock, or its children would go on beside the next delivery
+        has_ended.set()
+        if losses:
+            raise LockLostError(f"its command was ended: {losses[0]}")
+        return code
+
+    def _send_verdict(self, client: HttpClient, lock: JobLock, code: int) -> int:
+        """Store the verdict that the exit code means, and return the code. Raises LockLostError."""
         verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
         ended_s = time.monotonic()
         if not lock.send(client, verdict, lambda: self._is_overdue(ended_s)):
             raise LockLostError(f"the cluster has not confirmed the {verdict}")
         return code
 
-    def _keep(self, lock: JobLock, process: Process, has_ended: threading.Event, losses: list[LockLostError]) -> None:
+    def _keep(self, lock: JobLock, command: Command, has_ended: threading.Event, losses: list[LockLostError]) -> None:
         try:
             with self._spare_client() as client:
                 lock.keep(client, has_ended)
         except LockLostError as lost:
             if not has_ended.is_set():
                 losses.append(lost)
-                self._commands.send(process, signal.SIGTERM)
-                if not has_ended.wait(KILL_AFTER_S):
-                    self._commands.send(process, signal.SIGKILL)
+                self._end(command)
+
+    def _end(self, command: Command) -> None:
+        self._report_survivors(self._commands.end(command))
+
+    def _report_survivors(self, pids: Sequence[int]) -> None:
+        if pids:
+            listed = " ".join(map(str, pids))
+            self._invocation.notice(f"kraft: these processes of a job could not be killed, and may go on: {listed}")
 
     def _is_overdue(self, since_s: float = 0.0) -> bool:
         if self._stopped_s is None:

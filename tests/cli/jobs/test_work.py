@@ -123,13 +123,24 @@ async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(no
         await until(lambda: len(lines(tmp_path / "pids")) == 2)
 
 
-async def test_a_killed_worker_takes_its_command_along_and_the_job_comes_again(nodes, tmp_path):
+async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_record_lock_duration_ms=1000)
-    async with worker(queue, tmp_path, HOLD) as process:
-        await until(lambda: lines(tmp_path / "pids"))
+    async with worker(queue, tmp_path, f"timeout 60 sh -c '{HOLD}' & setsid sh -c '{HOLD}' & {HOLD}") as process:
+        await until(lambda: len(lines(tmp_path / "pids")) == 3)
         process.kill()
-        await until(lambda: not is_running(lines(tmp_path / "pids")[0]))
+        await until(lambda: not any(map(is_running, lines(tmp_path / "pids"))))
     assert [("job", 2)] == deliveries(await queue.acquire(timeout=60_000))
+
+
+async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("job", share_retry_delays_ms="0")
+    script = """if [ $KRAFT_DELIVERY_COUNT = 1 ]; then
+        timeout 60 sh -c 'trap "sleep 0.3; echo cleaned >> log; exit" TERM; touch ready; sleep 60 & wait' &
+        while [ ! -e ready ]; do sleep 0.05; done; exit 1
+    fi; echo again >> log"""
+    async with worker(queue, tmp_path, script, "--drain") as process:
+        await ended(process)
+    assert ["cleaned", "again"] == lines(tmp_path / "log")
 
 
 @pytest.mark.long
