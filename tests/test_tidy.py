@@ -7,6 +7,7 @@ rule names a marker comment, the comment's reason is what a reviewer judges.
 import ast
 import functools
 import gc
+import graphlib
 import re
 import subprocess
 from collections import Counter, defaultdict
@@ -382,6 +383,29 @@ def test_no_file_imports_from_a_file_of_tests():
                         yield f"{path}:{node.lineno}: imports {name}: move it to a file whose name says what it holds"
 
     none_of(borrowed())
+
+
+def imports_of_bundle_module(path: Path) -> Iterator[str]:
+    for node in nodes_of(path):
+        if isinstance(node, ast.ImportFrom) and node.module == "kraft_bundle":
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and (node.module or "").startswith("kraft_bundle."):
+            yield node.module.removeprefix("kraft_bundle.")
+
+
+def imports_of_console_module(path: Path) -> list[str]:
+    return re.findall(r'(?:from |import[ (])"\./(\w+)\.js"', text_of(path))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "imports_of"),
+    [("kraft_bundle/*.py", imports_of_bundle_module), ("console/assets/*.js", imports_of_console_module)],
+)
+def test_there_is_no_import_circle_where_the_contracts_do_not_reach(pattern, imports_of):
+    """Late imports count too. If this fails, move what both modules need into a third one."""
+    imports = {path.stem: set(imports_of(path)) for path in committed() if path.match(pattern)}
+    assert any(imports.values())
+    graphlib.TopologicalSorter(imports).prepare()  # its CycleError names the circle
 
 
 def test_what_has_a_shebang_can_be_run():

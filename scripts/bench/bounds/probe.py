@@ -16,7 +16,7 @@ from pathlib import Path
 from time import monotonic, thread_time
 from typing import Any, Final
 
-from kraft_bundle.launcher import put_packages_first
+from kraft_bundle import put_packages_first
 from kraft_bundle.server import main
 
 CAP_BYTES: Final = 1 << 30

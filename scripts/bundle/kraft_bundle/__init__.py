@@ -3,3 +3,21 @@
 It starts kraft's processes. A wheel has the packages (`api`, `broker`, `cli`, ...) inside this folder, a checkout has
 them at its top. See docs/decisions/0002-one-application-in-a-wheel.md.
 """
+
+import os
+import sys
+
+
+def packages_folder() -> str:
+    """The folder of `api`, `broker`, `cli` ...: this package in a wheel, the top of the checkout otherwise."""
+    own_folder = os.path.dirname(os.path.realpath(__file__))  # noqa: PTH120 - pathlib would be loaded for this alone
+    if os.path.isdir(os.path.join(own_folder, "cli")):  # noqa: PTH112, PTH118 - as above
+        return own_folder
+    return os.path.realpath(os.path.join(own_folder, "..", "..", ".."))  # noqa: PTH118 - as above
+
+
+def put_packages_first() -> None:
+    """Put `packages_folder()` first on `sys.path`; a second call changes nothing."""
+    folder = packages_folder()
+    if sys.path[:1] != [folder]:
+        sys.path.insert(0, folder)

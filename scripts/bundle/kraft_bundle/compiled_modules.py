@@ -35,7 +35,7 @@ class _Finder:
             return None
         from importlib.util import spec_from_file_location  # noqa: PLC0415 - see the module
 
-        return spec_from_file_location(name, os.path.join(self._folder, file))  # noqa: PTH118 - as in the launcher
+        return spec_from_file_location(name, os.path.join(self._folder, file))  # noqa: PTH118 - as in `packages_folder`
 
 
 _obstacle = "this process was not started as a node"

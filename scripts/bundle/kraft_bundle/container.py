@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from kraft_bundle.launcher import put_packages_first
+from kraft_bundle import put_packages_first
 
 if TYPE_CHECKING:
     from broker.configuration.config_values import Listener

@@ -8,26 +8,13 @@ loaded already, since every `kraft --help` runs it.
 import os
 import sys
 
+from kraft_bundle import packages_folder, put_packages_first
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cli.terminal.installation import ForkNode
-
-
-def packages_folder() -> str:
-    """The folder of `api`, `broker`, `cli` ...: this package in a wheel, the top of the checkout otherwise."""
-    own_folder = os.path.dirname(os.path.realpath(__file__))  # noqa: PTH120 - pathlib would be loaded for this alone
-    if os.path.isdir(os.path.join(own_folder, "cli")):  # noqa: PTH112, PTH118 - as above
-        return own_folder
-    return os.path.realpath(os.path.join(own_folder, "..", "..", ".."))  # noqa: PTH118 - as above
-
-
-def put_packages_first() -> None:
-    """Put `packages_folder()` first on `sys.path`; a second call changes nothing."""
-    folder = packages_folder()
-    if sys.path[:1] != [folder]:
-        sys.path.insert(0, folder)
 
 
 def main() -> None:

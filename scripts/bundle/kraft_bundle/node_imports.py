@@ -6,8 +6,7 @@ This module imports only what the interpreter has loaded already, and makes kraf
 import gc
 import sys
 
-from kraft_bundle import compiled_modules
-from kraft_bundle.launcher import packages_folder, put_packages_first
+from kraft_bundle import compiled_modules, packages_folder, put_packages_first
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -1,6 +1,6 @@
 // Figures of a resource at a glance, and lists that keep themselves up to date.
 
-import { element, show } from "./elements.js";
+import { badge, element, show } from "./elements.js";
 import { bytes } from "./format.js";
 import { errorNotice } from "./notices.js";
 import { repeat } from "./store.js";
@@ -11,6 +11,15 @@ export function tiles(entries) {
     element("div", { title: hint }, element("dt", {}, label), element("dd", {}, value)),
   );
   return element("dl", { class: "tiles" }, made);
+}
+
+/** The id of the cluster that a topic mirrors; none for any other topic, also one that is being restored. */
+export function mirroredCluster({ mirror_source }) {
+  return /^(.*):[\w-]{22}$/s.exec(mirror_source ?? "")?.[1];
+}
+
+export function copyBadge(topic) {
+  return Boolean(topic.mirror_source) && badge(mirroredCluster(topic) === undefined ? "being restored" : "mirror", "warning");
 }
 
 /** The size of records that are on the disks, in the store or in both: the larger one. `stored` is null without a store. */

@@ -5,7 +5,7 @@
 
 import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
-import { keepLoaded, tiles } from "./figures.js";
+import { copyBadge, keepLoaded, mirroredCluster, tiles } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
@@ -16,7 +16,6 @@ import { createConsumersTab } from "./topic_consumers.js";
 import { createMessagesTab } from "./topic_messages.js";
 import { createPartitionsTab, troubleBadge } from "./topic_partitions.js";
 import { createSchemaTab } from "./topic_schemas.js";
-import { copyBadge, mirroredCluster } from "./topics.js";
 
 const PARTITIONS_MS = 5000;
 const LOOKS_KEPT = 7;

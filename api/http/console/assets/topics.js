@@ -2,7 +2,7 @@
 
 import { topicAddress } from "./addresses.js";
 import { badge, element, pageHead, searchBox, show } from "./elements.js";
-import { keepLoaded, sizeCell } from "./figures.js";
+import { copyBadge, keepLoaded, sizeCell } from "./figures.js";
 import { bytes, count, counted, duration, rate } from "./format.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -85,15 +85,6 @@ function nameCell(topic) {
     topic.leaderless_partitions_count > 0 && badge(`${count(topic.leaderless_partitions_count)} without a leader`, "bad"),
     topic.leaderless_partitions_count === 0 && topic.under_replicated_partitions_count > 0 && badge(`${count(topic.under_replicated_partitions_count)} under-replicated`, "warning"),
   ];
-}
-
-/** The id of the cluster that a topic mirrors; none for any other topic, also one that is being restored. */
-export function mirroredCluster({ mirror_source }) {
-  return /^(.*):[\w-]{22}$/s.exec(mirror_source ?? "")?.[1];
-}
-
-export function copyBadge(topic) {
-  return Boolean(topic.mirror_source) && badge(mirroredCluster(topic) === undefined ? "being restored" : "mirror", "warning");
 }
 
 /** How long records stay, as `kraft` settings say it. */
