@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Hashable
 
-from broker.purgatory import Completion, Outcome, Purgatory, Waiter, Watcher
+from broker.purgatory import Completion, Purgatory, WaitEnd, Waiter, Watcher
 
 
 class AsyncPurgatory:
@@ -26,8 +26,8 @@ class AsyncPurgatory:
         def complete(completion: Completion) -> None:
             if future.done():
                 return
-            if isinstance(completion, Outcome):
-                future.set_result(completion is Outcome.REACHED)
+            if isinstance(completion, WaitEnd):
+                future.set_result(completion is WaitEnd.REACHED)
             else:
                 future.set_exception(completion)
 

@@ -12,12 +12,12 @@ from collections.abc import Callable, Hashable
 from enum import Enum
 
 
-class Outcome(Enum):
+class WaitEnd(Enum):
     REACHED = "reached"
     EXPIRED = "expired"
 
 
-Completion = Outcome | BaseException
+Completion = WaitEnd | BaseException
 Watcher = Callable[[], None]
 
 SWEEP_WAITERS_MIN = 1024
@@ -122,7 +122,7 @@ class Purgatory:
             reached.append(heapq.heappop(waiters)[2])
         if not waiters:
             del self._by_key[key]
-        self._complete(reached, Outcome.REACHED)
+        self._complete(reached, WaitEnd.REACHED)
 
     def fail(self, key: Hashable, error: BaseException) -> None:
         """Complete all waiters of `key` with `error` (leadership lost, topic deleted)."""
@@ -135,7 +135,7 @@ class Purgatory:
         expired = []
         while self._by_deadline and (self._by_deadline[0][0] <= now_ms or self._by_deadline[0][2].done):
             expired.append(heapq.heappop(self._by_deadline)[2])
-        self._complete(expired, Outcome.EXPIRED)
+        self._complete(expired, WaitEnd.EXPIRED)
         for key in {waiter.key for waiter in expired}:
             self._forget_done(key)
 

@@ -44,7 +44,7 @@ from kraft.raft_messages import RaftMessage
 from kraft.replication import Replication
 from kraft.snapshot import Snapshot, load_snapshot, store_snapshot
 from kraft.status import RoleChange
-from kraft.voter_changes import Outcome, VoterChanges
+from kraft.voter_changes import OnOutcome, VoterChanges
 from kraft.voter_directories import decode_changes, with_changes
 from kraft.voter_set import Lineage, Peer, VoterSet, VoterSets, decode_voter_set
 from kraft.voters import Voter
@@ -112,9 +112,9 @@ class Core(VoterChanges):
         """The state machine got up to this entry from log_follower.py, and takes no earlier one (V12)."""
         self.peer = transport.peer
         self._on_applied, self._on_role_change, self._on_failure = on_applied, on_role_change, on_failure
-        self._waiting: dict[int, tuple[int, Outcome]] = {}
-        self._outcomes: list[tuple[Outcome, object, QuorumError | RefusedError | None]] = []
-        self._open_barriers: list[Outcome] = []
+        self._waiting: dict[int, tuple[int, OnOutcome]] = {}
+        self._outcomes: list[tuple[OnOutcome, object, QuorumError | RefusedError | None]] = []
+        self._open_barriers: list[OnOutcome] = []
         self._snapshot_index = 1
         self._applied_bytes = 0
         self._reported_applied = 0
@@ -256,7 +256,7 @@ class Core(VoterChanges):
 
     # Proposals
 
-    def propose(self, command: bytes, outcome: Outcome) -> None:
+    def propose(self, command: bytes, outcome: OnOutcome) -> None:
         """Append a command if this node leads; otherwise call `outcome(None, NotLeader)` at once.
 
         Raises RefusedError, with nothing appended: MESSAGE_TOO_LARGE above config.command_bytes_max,
@@ -278,7 +278,7 @@ class Core(VoterChanges):
             )
         self.append(EntryKind.APPLICATION, command, outcome)
 
-    def barrier(self, outcome: Outcome) -> None:
+    def barrier(self, outcome: OnOutcome) -> None:
         """Call `outcome` with an index once this leader has applied everything acknowledged before this call."""
         if not self.is_leader:
             outcome(None, NotLeader(self.leader_id))
@@ -288,7 +288,7 @@ class Core(VoterChanges):
         if len(self._open_barriers) == 1:
             self.append(EntryKind.NO_OP, b"", _all_of(self._open_barriers, self.journal.last_index + 1))
 
-    def skip(self, count: int, outcome: Outcome) -> None:
+    def skip(self, count: int, outcome: OnOutcome) -> None:
         """Append `count` empty entries, and call `outcome` with the last one's index once it is applied."""
         if not self.is_leader:
             outcome(None, NotLeader(self.leader_id))
@@ -298,7 +298,7 @@ class Core(VoterChanges):
         index = self.journal.last_index
         self._waiting[index] = (self.current_term, _all_of([outcome], index))
 
-    def append(self, kind: EntryKind, payload: bytes, outcome: Outcome | None) -> int:
+    def append(self, kind: EntryKind, payload: bytes, outcome: OnOutcome | None) -> int:
         """Append an entry as the leader, and return its index; `outcome` gets the answer when it is applied."""
         index = self.journal.last_index + 1
         self.journal.add(kind.prefix + payload, index, self.current_term)
@@ -306,7 +306,7 @@ class Core(VoterChanges):
             self._waiting[index] = (self.current_term, outcome)
         return index
 
-    def settle(self, outcome: Outcome, answer: object, error: QuorumError | RefusedError | None) -> None:
+    def settle(self, outcome: OnOutcome, answer: object, error: QuorumError | RefusedError | None) -> None:
         """Call `outcome` at the end of the tick."""
         self._outcomes.append((outcome, answer, error))
 
@@ -502,7 +502,7 @@ class Core(VoterChanges):
         return self.applied, self.state_machine.snapshot()
 
 
-def _all_of(outcomes: list[Outcome], index: int) -> Outcome:
+def _all_of(outcomes: list[OnOutcome], index: int) -> OnOutcome:
     """One outcome for the barriers that share an entry."""
 
     def outcome(_answer: object, error: QuorumError | RefusedError | None) -> None:

@@ -28,7 +28,7 @@ from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.status import QuorumStatus, RoleChange
 from kraft.threaded_quorum import MemberReports
-from kraft.voter_changes import Outcome
+from kraft.voter_changes import OnOutcome
 from wire.errors import ErrorCode, RefusedError
 
 IDLE_TICK_S: Final = 0.2
@@ -126,32 +126,32 @@ class RaftMember:
             self._is_tick_due = True
             self._loop.call_soon(self._tick)
 
-    def propose(self, command: bytes, outcome: Outcome) -> None:
+    def propose(self, command: bytes, outcome: OnOutcome) -> None:
         self.core.propose(command, outcome)
         self.wake()
 
-    def barrier(self, outcome: Outcome) -> None:
+    def barrier(self, outcome: OnOutcome) -> None:
         self.core.barrier(outcome)
         self.wake()
 
-    def skip(self, count: int, outcome: Outcome) -> None:
+    def skip(self, count: int, outcome: OnOutcome) -> None:
         self.core.skip(count, outcome)
         self.wake()
 
-    def change_voter(self, node_id: int, is_voter: bool, outcome: Outcome) -> None:  # noqa: FBT001 - called by position
+    def change_voter(self, node_id: int, is_voter: bool, outcome: OnOutcome) -> None:  # noqa: FBT001 - called by position
         self.core.change_voter(node_id, is_voter, outcome)
         self.wake()
 
-    def log_voters(self, quorum_id: UUID, outcome: Outcome) -> None:
+    def log_voters(self, quorum_id: UUID, outcome: OnOutcome) -> None:
         self.core.log_voters(quorum_id)
         self.wake()
         outcome(None, None)
 
-    def resign(self, outcome: Outcome) -> None:
+    def resign(self, outcome: OnOutcome) -> None:
         self.core.settle(outcome, self.core.resign(), None)
         self.wake()
 
-    def standing(self, outcome: Outcome) -> None:
+    def standing(self, outcome: OnOutcome) -> None:
         standing = structs.replace(
             generations.standing_of(self.core),
             leader_id=self.leader_id,
@@ -161,10 +161,10 @@ class RaftMember:
         )
         outcome(standing, None)
 
-    def whole_log(self, outcome: Outcome) -> None:
+    def whole_log(self, outcome: OnOutcome) -> None:
         outcome(generations.whole_log_of(self.core), None)
 
-    def begin_generation(self, index: int, term: int, state: bytes, quorum_id: UUID, outcome: Outcome) -> None:
+    def begin_generation(self, index: int, term: int, state: bytes, quorum_id: UUID, outcome: OnOutcome) -> None:
         if self.leader_id is not None or self._is_stopped:
             raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, "nothing was changed: the quorum has a leader again")
         try:

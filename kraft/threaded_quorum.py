@@ -22,7 +22,7 @@ from kraft.background.tasks import Tasks
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.generations import Standing, WholeLog
 from kraft.loop_call_queue import LoopCallQueue, settle
-from kraft.peers.frames import Channel, Outcome
+from kraft.peers.frames import Channel, ReplyKind
 from kraft.peers.requests import Reply, SentRequest
 from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig
@@ -348,7 +348,7 @@ class ThreadedQuorum:
 
     def _serve(self, node_id: int, payload: bytes, reply: Reply) -> None:
         if self._handler is None or not self._is_open:
-            reply(Outcome.NOT_STARTED, b"not ready for requests yet")
+            reply(ReplyKind.NOT_STARTED, b"not ready for requests yet")
             return
         self._serving.start(self._run_handler(self._handler, node_id, payload, reply), "request of a peer")
 
@@ -359,9 +359,9 @@ class ThreadedQuorum:
             answer = await handler(node_id, payload)
         except Exception as error:  # noqa: BLE001  # the peer gets an answer after any error
             _log.exception("peer request handler failed", peer_id=node_id)
-            reply(Outcome.FAILED, f"its handler raised {type(error).__name__}: {error}".encode())
+            reply(ReplyKind.FAILED, f"its handler raised {type(error).__name__}: {error}".encode())
         else:
-            reply(Outcome.DONE, answer)
+            reply(ReplyKind.DONE, answer)
 
     # -- on the quorum's thread ---------------------------------------------------------------------------------
 
@@ -429,10 +429,10 @@ class ThreadedQuorum:
         self._to_node.call(self._fail, error)
 
 
-def _answer_locally(future: "asyncio.Future[bytes]", outcome: Outcome, answer: bytes) -> None:
-    if outcome is Outcome.DONE:
+def _answer_locally(future: "asyncio.Future[bytes]", outcome: ReplyKind, answer: bytes) -> None:
+    if outcome is ReplyKind.DONE:
         settle(future, answer, None)
-    elif outcome is Outcome.NOT_STARTED:
+    elif outcome is ReplyKind.NOT_STARTED:
         settle(future, None, PeerUnavailable(answer.decode()))
     else:
         settle(future, None, OutcomeUnknown(answer.decode()))

@@ -25,7 +25,7 @@ from kraft.voter_set import VOTERS_MAX, Lineage, VoterRecord, VoterSet
 from kraft.voters import Voter
 from wire.errors import ErrorCode, RefusedError
 
-Outcome = Callable[[object, QuorumError | RefusedError | None], None]
+OnOutcome = Callable[[object, QuorumError | RefusedError | None], None]
 """Called once: (the answer, None), or (None, NotLeader | OutcomeUnknown | RefusedError)."""
 
 ANSWERS_DUE_S: Final = 2.0
@@ -38,7 +38,7 @@ class _Request:
 
     node_id: int
     is_voter: bool
-    outcome: Outcome
+    outcome: OnOutcome
     since_s: float
     index: int
 
@@ -53,17 +53,17 @@ class VoterChanges(Replication):
         self._directories_index = 0
         """The last entry of the kind VOTER_DIRECTORIES that this node has appended as the leader."""
 
-    def append(self, kind: EntryKind, payload: bytes, outcome: Outcome | None) -> int:
+    def append(self, kind: EntryKind, payload: bytes, outcome: OnOutcome | None) -> int:
         raise NotImplementedError
 
-    def settle(self, outcome: Outcome, answer: object, error: QuorumError | RefusedError | None) -> None:
+    def settle(self, outcome: OnOutcome, answer: object, error: QuorumError | RefusedError | None) -> None:
         raise NotImplementedError
 
     def log_voters(self, quorum_id: UUID) -> None:
         """Write the configured voters to the log soon, if this node leads. Older releases can't read that entry."""
         self._first_quorum_id = quorum_id
 
-    def change_voter(self, node_id: int, is_voter: bool, outcome: Outcome) -> None:  # noqa: FBT001 - called by position
+    def change_voter(self, node_id: int, is_voter: bool, outcome: OnOutcome) -> None:  # noqa: FBT001 - called by position
         """Make a node a voter, or an observer. `outcome` gets the index at which that is committed.
 
         It gets RefusedError if nothing was appended: REQUEST_TIMED_OUT for what may pass, else INVALID_REQUEST. A
@@ -123,7 +123,7 @@ class VoterChanges(Replication):
         super().on_elected()
 
     def _append_voters(
-        self, members: Mapping[int, VoterRecord], lineage: Lineage, outcome: Outcome | None = None
+        self, members: Mapping[int, VoterRecord], lineage: Lineage, outcome: OnOutcome | None = None
     ) -> None:
         index = self.append(EntryKind.VOTERS, VoterSet(members, lineage, self.journal.last_index + 1).encode(), outcome)
         self.follow_voters(self.journal.entries_between(index, index))

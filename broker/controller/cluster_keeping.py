@@ -1,4 +1,4 @@
-"""Changes the voters and moves replicas on the active controller: for an operator, and as the pure `Keeper` decides.
+"""Changes voters and moves replicas on the active controller: for an operator, and as `RedundancyKeeper` decides.
 
 It takes one step at a time, and logs each with its reason. Nothing happens before metadata version 4, or while the
 cluster is held.
@@ -19,7 +19,7 @@ from metadata.answers import AdminAnswer, Done, Refused
 from metadata.broker_settings import CLUSTER_WIDE, WANTED_VOTERS
 from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
 from metadata.deciding.controller import Controller
-from metadata.deciding.keeper import Keeper, QuorumView
+from metadata.deciding.keeper import QuorumView, RedundancyKeeper
 from metadata.deciding.voter_choice import VoterStep
 from metadata.delta import Delta
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
@@ -76,7 +76,7 @@ class ClusterKeeping:
 
     async def keep(self) -> None:
         """Keep the cluster for as long as this node stays the active controller of its present term."""
-        term, keeper, began_ms = self._active_term(), Keeper(), self._clock.monotonic_ms()
+        term, keeper, began_ms = self._active_term(), RedundancyKeeper(), self._clock.monotonic_ms()
         self.notes, self._busy_until_ms = (), began_ms + BUSY_FOR_MS
         while term is not None and self._active_term() == term:
             self._soon.clear()
@@ -92,7 +92,7 @@ class ClusterKeeping:
         is_upgraded = self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return is_upgraded and not self._controller.hold.broker_ids(int(now_ms))
 
-    async def _take_steps(self, keeper: Keeper, *, may_change_voters: bool) -> None:
+    async def _take_steps(self, keeper: RedundancyKeeper, *, may_change_voters: bool) -> None:
         status = self._quorum.status()
         if not status.are_voters_logged:
             origin = self._new_id()

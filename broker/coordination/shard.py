@@ -22,7 +22,7 @@ from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater
 from broker.producer import Producer
-from broker.purgatory import Completion, Outcome, Waiter
+from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.append_rules import CheckedBatches
 from logstore.log_answers import DamagedRangeError
@@ -298,9 +298,9 @@ class Shard(ABC, Generic[Core]):
         def complete(completion: Completion) -> None:
             if self.is_over:
                 return
-            if completion is Outcome.REACHED:
+            if completion is WaitEnd.REACHED:
                 self._advance()
-            elif completion is Outcome.EXPIRED:
+            elif completion is WaitEnd.EXPIRED:
                 self.replica.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
                 self._wait(appended, LATE_WAIT_MS)
                 appended.write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now())

@@ -28,7 +28,7 @@ from broker.configuration.node_config import NodeConfig
 from broker.formation.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
 from broker.quorum_membership import quorum_config_of
 from kraft.errors import OutcomeUnknown, PeerUnavailable
-from kraft.peers.frames import Channel, Outcome
+from kraft.peers.frames import Channel, ReplyKind
 from kraft.peers.requests import Reply
 from kraft.peers.transport import PeerTransport
 from kraft.voter_directories import decode_changes, encode_changes, formation
@@ -144,10 +144,10 @@ class VoterFormation:
             offered = {}
         own_id = self._known.get(self._config.node_id)
         if node_id != min(self._voters) or offered.keys() != self._voters or offered[self._config.node_id] != own_id:
-            reply(Outcome.FAILED, b"not a list of the first voter with this voter's directory")
+            reply(ReplyKind.FAILED, b"not a list of the first voter with this voter's directory")
             return
         self._known = offered
-        reply(Outcome.DONE, b"")
+        reply(ReplyKind.DONE, b"")
 
     def _format(self, directories: Mapping[int, UUID]) -> None:
         format_directory(

@@ -85,7 +85,7 @@ async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Chec
     assert checkpoint.token is not None
     token = CheckpointToken(number=checkpoint.number, token=checkpoint.token)
     is_created = await create_checkpoint(ownership.store, checkpoint)
-    await ownership.look()  # the number is also free if a sweep has deleted that checkpoint
+    await ownership.find_newest_checkpoint()  # the number is also free if a sweep has deleted that checkpoint
     if not is_created or ownership.token != token:
         raise StoreError(f"another writer was first with checkpoint {checkpoint.number} in {ownership.store.url}")
     await context.commit(
@@ -189,7 +189,7 @@ class Checkpoints:
         context, ownership = self._context, self._ownership
         if context.image.remote.checkpoint is None and isinstance(store := ownership.store, FolderStore):
             await asyncio.to_thread(store.make_folder)
-        await ownership.look()
+        await ownership.find_newest_checkpoint()
         remote = context.image.remote
         if ownership.newest is None and not remote.has_records and ownership.places.placement is Placement.SAME:
             await self._claim(1 if remote.checkpoint is None else remote.checkpoint.number + 1)

@@ -103,7 +103,7 @@ class ForgottenRecords:
                 for doubt in list(self._doubts.values()):
                     self._release(doubt)
                 return
-            await ownership.look()
+            await ownership.find_newest_checkpoint()
         except StoreError as error:
             for doubt in self._doubts.values():
                 doubt.failure = str(error)

@@ -234,14 +234,14 @@ class Leaders:
     async def _move_starts(self) -> None:
         context, pace = self._context, Pace()
         unchecked, self._unchecked = self._unchecked, {}
-        is_full, seeing = bool(context.space.full_disks()), {*context.image.remote.seeing_brokers}
+        is_full, with_same_store = bool(context.space.full_disks()), {*context.image.remote.brokers_with_same_store}
         blind: set[int] = set()
         committing = []
         for led in list(self.partitions.values()):
             await pace.pause_if_due()
             if not led.is_current or (state := context.image.partition(*led.replica.key)) is None:
                 continue
-            unseen = {*state.replicas} - seeing
+            unseen = {*state.replicas} - with_same_store
             if led.stored.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
                 blind |= unseen
             with suppress(RefusedError, OSError):  # the disk reports its own failures

@@ -72,19 +72,19 @@ class Ownership:
         remote, token = self._context.image.remote, self.token
         return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
 
-    async def look(self) -> None:
-        """Find the newest checkpoint; raises StoreError."""
+    async def find_newest_checkpoint(self) -> None:
+        """Look into the store, which decides `is_owner` until the next look; raises StoreError."""
         async with self._looking:
             if self.places.placement is not Placement.SAME:
                 await self.places.check()
             try:
-                await self._look()
+                await self._read_newest()
             except StoreError as error:
                 self._failure = str(error)
                 raise
             self._failure = None
 
-    async def _look(self) -> None:
+    async def _read_newest(self) -> None:
         store = self.store
         try:
             async with asyncio.timeout(LOOK_TIMEOUT_S):
@@ -99,10 +99,10 @@ class Ownership:
     async def confirm(self) -> bool:
         """Whether the store is this cluster's now."""
         with suppress(StoreError):
-            await self.look()
+            await self.find_newest_checkpoint()
         return self.is_owner
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         self._is_due.set()
 
     async def run(self, is_used: Callable[[], bool]) -> None:
@@ -130,7 +130,7 @@ class Ownership:
         """A store that fails changes nothing: it may be the right one. Returns whether the image is up to date."""
         context, sees = self._context, self.is_owner
         has_result = self._failure is None or self._store is None
-        is_known = sees == (context.node.broker_id in context.image.remote.seeing_brokers)
+        is_known = sees == (context.node.broker_id in context.image.remote.brokers_with_same_store)
         if is_known or not (sees or (has_result and self.trouble)):
             return True
         try:

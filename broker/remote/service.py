@@ -49,11 +49,11 @@ class StoreService:
         if self._was_used and not was_used:
             self.leaders.check_soon()
             self.checkpoints.check_soon()
-            self.ownership.look_soon()
+            self.ownership.check_soon()
         if image.remote.checkpoint != self._checkpoint:
             self._checkpoint = image.remote.checkpoint
             self.checkpoints.on_checkpoint()
-            self.ownership.look_soon()
+            self.ownership.check_soon()
         if delta.remote_changed or delta.changed_configs:
             self.forgotten.on_image_change()
         if delta.created_topics or delta.changed_configs or delta.deleted_topics:

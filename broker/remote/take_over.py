@@ -81,7 +81,7 @@ class TakeOver:
         """The plan's checkpoint; None if an interrupted run has made this cluster the owner already."""
         ownership, plan, image = self._ownership, self._plan, self._context.image
         with suppress(DamagedFileError):  # a damaged newest checkpoint is a reason to choose an earlier one
-            await ownership.look()
+            await ownership.find_newest_checkpoint()
         store = ownership.store
         if ownership.is_owner:
             if marked_topics(image, TAKE_OVER_MARK) or (ownership.newest is not None and ownership.newest.is_take_over):

@@ -16,7 +16,7 @@ from broker.groups.offsets import ChangeResult, Codes, OffsetsToCommit
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
 from broker.producer import Producer
-from broker.purgatory import Completion, Outcome
+from broker.purgatory import Completion, WaitEnd
 from broker.replication.replica import Replica
 from broker.steps import runs
 from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPartition, WriteMarkers
@@ -149,8 +149,8 @@ class Participant:
         def complete(completion: Completion) -> None:
             if future.done():
                 return
-            if isinstance(completion, Outcome):
-                future.set_result(ErrorCode.NONE if completion is Outcome.REACHED else ErrorCode.REQUEST_TIMED_OUT)
+            if isinstance(completion, WaitEnd):
+                future.set_result(ErrorCode.NONE if completion is WaitEnd.REACHED else ErrorCode.REQUEST_TIMED_OUT)
             else:
                 future.set_result(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 

@@ -38,7 +38,7 @@ from cli.copying.cluster_state import keep_topics, read_cluster_state, select_to
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.schema_restore import with_schemas
-from cli.copying.workers import Progress, run_requests
+from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from wire.identifiers import uuid_to_text
 
@@ -209,7 +209,7 @@ class _Run:
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}
         """Why a partition's copy is not up to date."""
-        self.progress = Progress("Copied", len(self._partitions))
+        self.progress = CopyProgress("Copied", len(self._partitions))
         self._waits_for_leaders = True
 
     async def copy_records(self, client: HttpClient, wait_s: float) -> None:

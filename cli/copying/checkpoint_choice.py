@@ -17,7 +17,7 @@ from cli.copying.backup_run import UNFINISHED
 from cli.copying.checkpoint_texts import lines_text, size_of
 from cli.copying.cluster_state import select_topics
 from cli.copying.stored_records import CurrentCopies, read_manifest_of, read_pieces
-from cli.copying.workers import Progress, run_jobs
+from cli.copying.workers import CopyProgress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count
@@ -139,7 +139,7 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
     A lost manifest or page fails only the check that reads every byte, because a restore does without it.
     """
     copies = copies_in(store, checkpoint)
-    progress = Progress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
+    progress = CopyProgress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
     problems, current_copies = [], CurrentCopies(store, checkpoint)
     rebuilt: list[str] = []
 

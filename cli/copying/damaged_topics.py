@@ -17,7 +17,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store
 from cli.copying.checkpoint_texts import time_text
 from cli.copying.stored_records import read_manifest_of, read_pieces
-from cli.copying.workers import Progress, run_jobs
+from cli.copying.workers import CopyProgress, run_jobs
 
 _SUFFIX: Final = "-damaged"
 _NAME_CHARACTERS_MAX: Final = 249
@@ -101,7 +101,7 @@ async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, l
         for index, copy in enumerate(topic.partitions)
         if copy.manifest is not None
     ]
-    progress, lines = Progress("Checked", len(jobs)), dict[str, list[str]]()
+    progress, lines = CopyProgress("Checked", len(jobs)), dict[str, list[str]]()
 
     async def check(job: tuple[TopicCopy, int]) -> None:
         topic, index = job
@@ -119,7 +119,7 @@ async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, l
 
 async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:
     jobs = [(topic, index) for topic in topics for index, copy in enumerate(topic.partitions) if copy.manifest]
-    progress, reasons = Progress("Checked", len(jobs)), dict[str, str]()
+    progress, reasons = CopyProgress("Checked", len(jobs)), dict[str, str]()
 
     async def check(job: tuple[TopicCopy, int]) -> None:
         topic, index = job

@@ -14,7 +14,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError
 from broker.copying.next_object import LastBatch, NextObject
 from cli.copying.partition_routes import PartitionReader
-from cli.copying.workers import Progress
+from cli.copying.workers import CopyProgress
 from cli.terminal.failure import Failure
 
 SAVE_S: Final = 5.0
@@ -60,7 +60,7 @@ class PartitionBackup:
             producer_id=self._open_producer_id,
         )
 
-    async def run(self, reader: PartitionReader, progress: Progress, *, wait_until_s: float = 0.0) -> None:
+    async def run(self, reader: PartitionReader, progress: CopyProgress, *, wait_until_s: float = 0.0) -> None:
         """Copy up to the last stable offset of the first answer. Raises Failure and StoreError.
 
         Until `wait_until_s` on the loop's clock, it also waits for open transactions and copies on, to close the `gap`.
@@ -102,7 +102,7 @@ class PartitionBackup:
             self._wanted_offset = answer.high_watermark
         self._open_producer_id = answer.open_producer_id
 
-    async def _first_draft(self, progress: Progress) -> Manifest:
+    async def _first_draft(self, progress: CopyProgress) -> Manifest:
         files, copy = self._files, self.copy
         if copy.manifest is not None:
             try:

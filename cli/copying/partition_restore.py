@@ -17,7 +17,7 @@ from broker.errors import ExpectedOffsetError
 from broker.transactions.batch_stamps import without_producers
 from cli.copying.partition_routes import PartitionWriter
 from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
-from cli.copying.workers import Progress
+from cli.copying.workers import CopyProgress
 from cli.terminal.failure import ExitCode, Failure
 from wire.record_batch import RecordBatch
 
@@ -35,7 +35,7 @@ class PartitionRestore:
         self._end_offset = 0
         """Where the log is believed to end."""
 
-    async def run(self, progress: Progress) -> None:
+    async def run(self, progress: CopyProgress) -> None:
         """Raises Failure and StoreError."""
         copy = self._copy
         manifest = None if copy.manifest is None else await read_manifest_of(self._files, copy)
@@ -58,7 +58,7 @@ class PartitionRestore:
         if copy.start_offset:
             await self._writer.start_at(copy.start_offset)
 
-    async def _write_records(self, manifest: Manifest, progress: Progress) -> None:
+    async def _write_records(self, manifest: Manifest, progress: CopyProgress) -> None:
         """Prepare the next append while one is under way."""
         async with contextlib.aclosing(self._appends(manifest, progress)) as appends:
             batches = await anext(appends, None)
@@ -77,7 +77,7 @@ class PartitionRestore:
                 finally:
                     self._end_offset = await appending
 
-    async def _appends(self, manifest: Manifest, progress: Progress) -> AsyncGenerator[bytearray, None]:
+    async def _appends(self, manifest: Manifest, progress: CopyProgress) -> AsyncGenerator[bytearray, None]:
         offset = max(self._end_offset, self._copy.start_offset)
         async with contextlib.aclosing(read_pieces(self._files, manifest, offset)) as pieces:
             async for piece in pieces:

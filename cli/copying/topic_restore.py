@@ -19,7 +19,7 @@ from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_t
 from cli.copying.partition_restore import PartitionRestore
 from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.stored_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
-from cli.copying.workers import Progress, in_threads, run_jobs, run_requests
+from cli.copying.workers import CopyProgress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from metadata.topic_configs import MIRROR_SOURCE
@@ -215,7 +215,7 @@ class TopicRestore:
         """Create the topics that do not exist yet, and write what their partitions lack."""
         await in_threads(self._client, [topic for topic in self._topics if topic.topic_id is None], self._create)
         partitions = [(topic, index) for topic in self._topics for index in range(len(topic.copy.partitions))]
-        progress = Progress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
+        progress = CopyProgress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
 
         current_copies = CurrentCopies(self._store, self._checkpoint)
 

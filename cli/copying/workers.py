@@ -61,7 +61,7 @@ async def in_threads(client: HttpClient, jobs: Iterable[Job], work: Callable[[Ht
     await run_requests(client, jobs, in_thread)
 
 
-class Progress:
+class CopyProgress:
     """Counts bytes and partitions, and shows them on a terminal."""
 
     def __init__(self, verb: str, partitions_count: int, *, total_bytes: int | None = None) -> None:

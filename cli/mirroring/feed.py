@@ -56,7 +56,9 @@ def new_backoff() -> Backoff:
     return Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
 
 
-class Feed:
+class PartitionFeed:
+    """Writes what the mirror has fetched of one partition into this cluster."""
+
     def __init__(
         self,
         topic: str,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from cli.mirroring.feed import Feed
+from cli.mirroring.feed import PartitionFeed
 from cli.mirroring.partition_mirror import PartitionMirror, StoppedError
 from cli.mirroring.source import Leader, Source, refusal
 from cli.mirroring.troubles import Troubles
@@ -50,14 +50,14 @@ class FetchContext:
     troubles: Troubles
     has_goals: bool
     """Whether each partition stops at the end that it first sees."""
-    on_loss: Callable[[Feed, range], None]
+    on_loss: Callable[[PartitionFeed, range], None]
     written: asyncio.Event
-    feeds: dict[tuple[str, int], Feed] = field(default_factory=dict)
+    feeds: dict[tuple[str, int], PartitionFeed] = field(default_factory=dict)
     leaders_are_stale: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class _Asked(NamedTuple):
-    feed: Feed
+    feed: PartitionFeed
     mirror: PartitionMirror
     leader: Leader
     offset: int
@@ -70,7 +70,7 @@ class _Asked(NamedTuple):
 
 class Fetcher:
     def __init__(self, context: FetchContext, broker_id: int) -> None:
-        self.feeds: list[Feed] = []
+        self.feeds: list[PartitionFeed] = []
         """Those that the broker leads."""
         self._context = context
         self._broker_id = broker_id
@@ -211,7 +211,7 @@ class Fetcher:
                 context.leaders_are_stale.set()
 
 
-def _full_leaders(feeds: Iterable[Feed]) -> set[int | None]:
+def _full_leaders(feeds: Iterable[PartitionFeed]) -> set[int | None]:
     """The leaders here whose partitions have queued their part."""
     queued = Counter[int | None]()
     for feed in feeds:

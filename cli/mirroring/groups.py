@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from broker.steps import runs
 from cli.client.http_client import RequestFailure
 from cli.copying.group_requests import COMMIT, QUEUE_RESTORE, offsets_at_once
-from cli.mirroring.feed import Feed
+from cli.mirroring.feed import PartitionFeed
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
@@ -55,7 +55,7 @@ class GroupCopier:
         source: Source,
         target: Target,
         troubles: Troubles,
-        feeds: Mapping[Key, Feed],
+        feeds: Mapping[Key, PartitionFeed],
         is_selected: Callable[[str], object],
     ) -> None:
         self.groups: dict[str, SourceGroup] = {}

@@ -15,7 +15,7 @@ from cli.client.cluster_partitions import Row
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import names_text, time_text
 from cli.mirroring.acls import AclCopier
-from cli.mirroring.feed import HERE, Feed, Totals, new_backoff
+from cli.mirroring.feed import HERE, PartitionFeed, Totals, new_backoff
 from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher
 from cli.mirroring.groups import GroupCopier
 from cli.mirroring.progress import MirrorProgress
@@ -97,7 +97,7 @@ class MirrorRun:
 
             self._steps[SCHEMAS] = RegistryCopier(choices.registry, target, troubles, follows=not choices.stops).copy
         self._fetchers: dict[int, Fetcher] = {}
-        self._feed_tasks: dict[Feed, asyncio.Task[None]] = {}
+        self._feed_tasks: dict[PartitionFeed, asyncio.Task[None]] = {}
         self._tasks = Tasks(self._on_bug)
         self._now_s = asyncio.get_running_loop().time
         self._bug: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -202,7 +202,7 @@ class MirrorRun:
                 topics_due_s = self._now_s() + GROUPS_S
             await asyncio.sleep(LOOK_S * (1 + len(self.feeds) / 200))
 
-    def _has_ended(self, feed: Feed) -> bool:
+    def _has_ended(self, feed: PartitionFeed) -> bool:
         if any(self.troubles.needs_operator(feed.name, side=side) for side in (HERE, AT_SOURCE)):
             feed.is_stopped = True
         return (feed.has_read_all or feed.is_stopped) and feed.is_idle
@@ -212,7 +212,7 @@ class MirrorRun:
         mirrors = [feed.mirror for feed in self.feeds.values() if feed.mirror and feed.mirror.stable_offset is not None]
         return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
 
-    def _give_up(self, feeds: list[Feed]) -> None:
+    def _give_up(self, feeds: list[PartitionFeed]) -> None:
         silence = Failure(f"nothing has come for {self._choices.timeout_s:g} s", ExitCode.UNAVAILABLE)
         for feed in feeds:
             if not any(self.troubles.may_pass(feed.name, side=side) for side in (HERE, AT_SOURCE)):
@@ -225,7 +225,9 @@ class MirrorRun:
     def start_feed(self, topic: MirroredTopic, row: Row) -> None:
         there, index = topic.source, row["partition_id"]
         destination = TargetPartition(self.target, there.name, topic.topic_id, index, row["leader_id"])
-        feed = Feed(there.name, there.topic_id, index, destination, troubles=self.troubles, totals=self._totals)
+        feed = PartitionFeed(
+            there.name, there.topic_id, index, destination, troubles=self.troubles, totals=self._totals
+        )
         feed.evens_end, feed.leader = self._choices.evens_ends, self._leader_of(feed)
         self.feeds[there.name, index] = feed
         self._feed_tasks[feed] = self._start(feed.run(row["log_end_offset"] or 0))
@@ -241,13 +243,13 @@ class MirrorRun:
                 self.troubles.clear(feed.name, side=side, goes_on=False)
         self.groups.forget(name)
 
-    def _leader_of(self, feed: Feed) -> Leader:
+    def _leader_of(self, feed: PartitionFeed) -> Leader:
         topic = self.source.topics.get(feed.topic)
         if topic is None or topic.topic_id != feed.topic_id or feed.partition >= len(topic.leaders):
             return Leader()
         return topic.leaders[feed.partition]
 
-    def _fetcher_of(self, feed: Feed) -> Fetcher:
+    def _fetcher_of(self, feed: PartitionFeed) -> Fetcher:
         """Partitions without a leader have a fetcher too, all of whose attempts fail."""
         broker_id = feed.leader.broker_id
         if broker_id not in self._fetchers:
@@ -274,7 +276,7 @@ class MirrorRun:
 
     # ---- what it says
 
-    def _on_loss(self, feed: Feed, offsets: range) -> None:
+    def _on_loss(self, feed: PartitionFeed, offsets: range) -> None:
         first, last = offsets.start, offsets.stop - 1
         self._lost.append({"partition": feed.name, "first_offset": first, "last_offset": last})
         self._progress.warn(f"{feed.name}: the source has deleted offsets {first} to {last} before they were copied")
@@ -300,5 +302,5 @@ class MirrorRun:
         }
 
 
-def _has_no_leader(feed: Feed) -> bool:
+def _has_no_leader(feed: PartitionFeed) -> bool:
     return feed.leader.broker_id == NO_LEADER

@@ -11,9 +11,9 @@ from cli.client.bootstrap import Server, servers
 from cli.client.cluster_partitions import INTERNAL_TOPICS, SCHEMAS_TOPIC, Row, list_brokers
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
 from cli.client.node_servers import add_nodes, node_servers
-from cli.monitor.feed import Feed
 from cli.monitor.group_lags import GroupLag, GroupLags
 from cli.monitor.node_counts import NodeCounts, NodeRates, Traffic, parse_counts, rates_between, total
+from cli.monitor.poller import Poller
 from cli.terminal.invocation import Invocation
 
 TIMEOUT_S: Final = 5.0
@@ -42,27 +42,27 @@ class ClusterView:
         finally:
             client.close()
         known = client.servers
-        self._cluster = Feed(self._new_client(known), _read_state, interval_s)
-        self._groups = Feed(self._new_client(known), GroupLags().read, interval_s)
-        self._nodes: dict[int, Feed[NodeCounts]] = {}
+        self._cluster = Poller(self._new_client(known), _read_state, interval_s)
+        self._groups = Poller(self._new_client(known), GroupLags().read, interval_s)
+        self._nodes: dict[int, Poller[NodeCounts]] = {}
         self._watch_nodes(state.brokers)
 
     def wait(self, readings: int, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until each part was read so often (1 or 2 times), has failed, or is late by the timeout."""
         deadline = time.monotonic() + self._interval_s * (readings - 1) + timeout_s
-        for feed in self._feeds():
-            feed.wait(readings, max(0.0, deadline - time.monotonic()))
+        for poller in self._feeds():
+            poller.wait(readings, max(0.0, deadline - time.monotonic()))
 
     def close(self) -> None:
-        for feed in self._feeds():
-            feed.close()
+        for poller in self._feeds():
+            poller.close()
 
     def report(self) -> Row:
         """Return the newest readings; rates that are not known yet are None."""
         reading = self._cluster.latest
         state = reading.value if reading is not None else _ClusterState({}, ())
         self._watch_nodes(state.brokers)
-        rates = {broker_id: _rates(feed) for broker_id, feed in self._nodes.items()}
+        rates = {broker_id: _rates(poller) for broker_id, poller in self._nodes.items()}
         known = [found for found in rates.values() if found is not None]
         groups = self._groups.latest.value if self._groups.latest is not None else []
         reasons = list(self._reasons(state))
@@ -81,7 +81,7 @@ class ClusterView:
             "topics": self._topic_rows(known),
         }
 
-    def _feeds(self) -> list[Feed[Any]]:
+    def _feeds(self) -> list[Poller[Any]]:
         return [self._cluster, self._groups, *self._nodes.values()]
 
     def _new_client(self, known: Sequence[Server]) -> HttpClient:
@@ -95,27 +95,29 @@ class ClusterView:
             self._nodes.pop(broker_id).close()
         for broker_id, server in listed.items():
             if broker_id not in self._nodes:
-                self._nodes[broker_id] = Feed(self._new_client([server]), _read_counts, self._interval_s)
+                self._nodes[broker_id] = Poller(self._new_client([server]), _read_counts, self._interval_s)
 
     def _reasons(self, state: _ClusterState) -> Iterator[str]:
         if self._cluster.failure is not None:
             yield self._cluster.failure.message
         fenced = {broker["broker_id"] for broker in state.brokers if broker["is_fenced"]}
-        for broker_id, feed in self._nodes.items():
-            if isinstance(feed.failure, RequestFailure):
-                yield f"node {broker_id} gives no metrics: {feed.failure.message}"
-            elif feed.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
-                yield f"node {broker_id} does not answer: {feed.failure.problem}"
+        for broker_id, poller in self._nodes.items():
+            if isinstance(poller.failure, RequestFailure):
+                yield f"node {broker_id} gives no metrics: {poller.failure.message}"
+            elif poller.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
+                yield f"node {broker_id} does not answer: {poller.failure.problem}"
         yield from state.health.get("reasons", ())
         if self._groups.failure is not None and self._cluster.failure is None:
             yield f"the lags of groups are not up to date: {self._groups.failure.message}"
 
     def _node_row(self, broker: Row, rates: NodeRates | None) -> Row:
-        feed = self._nodes.get(broker["broker_id"])
-        counts = feed.latest.value if feed is not None and feed.latest is not None and feed.failure is None else None
+        poller = self._nodes.get(broker["broker_id"])
+        counts = (
+            poller.latest.value if poller is not None and poller.latest is not None and poller.failure is None else None
+        )
         return {
             "node_id": broker["broker_id"],
-            "state": _state_of(broker, feed),
+            "state": _state_of(broker, poller),
             "cpu_percent": None if rates is None else _rounded(rates.cpu_percent),
             "memory_bytes": None if counts is None else int(counts.memory_bytes),
             "free_bytes": None if counts is None or counts.free_bytes is None else int(counts.free_bytes),
@@ -144,13 +146,13 @@ def _read_counts(client: HttpClient) -> NodeCounts:
     return parse_counts(answer.body.decode(errors="replace"))
 
 
-def _rates(feed: Feed[NodeCounts]) -> NodeRates | None:
-    before, latest = feed.before, feed.latest
-    return None if before is None or latest is None or feed.failure else rates_between(before, latest)
+def _rates(poller: Poller[NodeCounts]) -> NodeRates | None:
+    before, latest = poller.before, poller.latest
+    return None if before is None or latest is None or poller.failure else rates_between(before, latest)
 
 
-def _state_of(broker: Row, feed: Feed[NodeCounts] | None) -> str:
-    is_silent = feed is not None and feed.failure is not None and not isinstance(feed.failure, RequestFailure)
+def _state_of(broker: Row, poller: Poller[NodeCounts] | None) -> str:
+    is_silent = poller is not None and poller.failure is not None and not isinstance(poller.failure, RequestFailure)
     if broker["is_fenced"]:
         return "down" if is_silent else "fenced"
     return "no answer" if is_silent else "stopping" if broker["is_draining"] else "ready"

@@ -23,7 +23,7 @@ from wire.record_batch import RecordBatch
 NO_END: Final = 2**63
 
 
-class Outcome(Enum):
+class TransactionEnd(Enum):
     COMMITTED = auto()
     ABORTED = auto()
     OPEN = auto()
@@ -37,7 +37,7 @@ class Folder:
         self.log = log
         self.damage: list[str] = []
         self.end_offset = 0
-        self._uncommitted: dict[int, list[tuple[int, int, Outcome]]] = defaultdict(list)
+        self._uncommitted: dict[int, list[tuple[int, int, TransactionEnd]]] = defaultdict(list)
         """By producer id, ascending: the first offset, the end and the outcome."""
         self._scan()
 
@@ -47,7 +47,7 @@ class Folder:
 
         def leave_open(end_offset: int) -> None:
             for producer_id, first_offset in first_offsets.items():
-                self._uncommitted[producer_id].append((first_offset, end_offset, Outcome.OPEN))
+                self._uncommitted[producer_id].append((first_offset, end_offset, TransactionEnd.OPEN))
             first_offsets.clear()
 
         for found in iterate_folder(PosixStorage(), self.log.folder) if self.log.segments else ():
@@ -62,13 +62,13 @@ class Folder:
                 first_offsets.setdefault(batch.producer_id, batch.base_offset)
             elif batch.producer_id in first_offsets and (outcome := _outcome_of_marker(batch)) is not None:
                 first_offset = first_offsets.pop(batch.producer_id)
-                if outcome is not Outcome.COMMITTED:
+                if outcome is not TransactionEnd.COMMITTED:
                     self._uncommitted[batch.producer_id].append((first_offset, batch.base_offset, outcome))
         leave_open(NO_END)
         if is_torn:  # an unfinished last batch beyond the recovery point was never acknowledged (S18)
             self.damage.pop()
 
-    def records(self, from_offset: int) -> Iterator[tuple[ConsumedRecord, Outcome]]:
+    def records(self, from_offset: int) -> Iterator[tuple[ConsumedRecord, TransactionEnd]]:
         """Yield the records from this offset on, without markers and without those before the log's start."""
         log, from_offset = self.log, max(from_offset, self.log.log_start_offset)
         for found in iterate_folder(PosixStorage(), log.folder, from_offset=from_offset) if log.segments else ():
@@ -85,18 +85,18 @@ class Folder:
                     fields = (one.offset, one.timestamp_ms, one.key, one.value, tuple(one.headers))
                     yield ConsumedRecord(log.topic_name, log.partition, *fields), outcome
 
-    def _outcome(self, batch: RecordBatch) -> Outcome:
+    def _outcome(self, batch: RecordBatch) -> TransactionEnd:
         ranges = self._uncommitted.get(batch.producer_id, []) if batch.is_transactional else []
         index = bisect_right(ranges, batch.base_offset, key=lambda found: found[0]) - 1
-        return ranges[index][2] if index >= 0 and batch.base_offset < ranges[index][1] else Outcome.COMMITTED
+        return ranges[index][2] if index >= 0 and batch.base_offset < ranges[index][1] else TransactionEnd.COMMITTED
 
 
-def _outcome_of_marker(batch: RecordBatch) -> Outcome | None:
+def _outcome_of_marker(batch: RecordBatch) -> TransactionEnd | None:
     try:
         marker = read_marker(batch)
     except RefusedError:
-        return Outcome.OPEN
-    return None if marker is None else Outcome.COMMITTED if marker.commits else Outcome.ABORTED
+        return TransactionEnd.OPEN
+    return None if marker is None else TransactionEnd.COMMITTED if marker.commits else TransactionEnd.ABORTED
 
 
 class Cursor:
@@ -107,13 +107,13 @@ class Cursor:
         self._next = next(self._records, None)
         self._is_earlier = is_earlier
 
-    def covers(self, record: ConsumedRecord, outcome: Outcome) -> bool:
+    def covers(self, record: ConsumedRecord, outcome: TransactionEnd) -> bool:
         """Whether that folder decides about the record: it alone knows the outcome, or it is the earlier one."""
         while self._next is not None and self._next[0].offset < record.offset:
             self._next = next(self._records, None)
         if self._next is None or self._next[0] != record:
             return False
-        is_open, is_open_there = outcome is Outcome.OPEN, self._next[1] is Outcome.OPEN
+        is_open, is_open_there = outcome is TransactionEnd.OPEN, self._next[1] is TransactionEnd.OPEN
         return self._is_earlier if is_open == is_open_there else is_open
 
 
@@ -146,9 +146,9 @@ class Export:
             if number != index and other.log.log_start_offset < folder.end_offset and start < other.end_offset
         ]
         for record, outcome in folder.records(start):
-            if outcome is Outcome.ABORTED or any(other.covers(record, outcome) for other in others):
+            if outcome is TransactionEnd.ABORTED or any(other.covers(record, outcome) for other in others):
                 continue
-            if outcome is Outcome.COMMITTED or self._with_open:
+            if outcome is TransactionEnd.COMMITTED or self._with_open:
                 yield record
             else:
                 left_out += 1

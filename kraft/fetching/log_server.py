@@ -25,7 +25,7 @@ from kraft.fetching.log_fetch import (
     decode_request,
     encode,
 )
-from kraft.peers.frames import Outcome
+from kraft.peers.frames import ReplyKind
 from kraft.peers.requests import Reply
 
 KEEP_SNAPSHOT_S: Final = 30.0
@@ -78,12 +78,12 @@ class LogServer:
         try:
             request = decode_request(payload)
         except msgspec.MsgspecError as error:
-            reply(Outcome.FAILED, f"malformed fetch: {error}".encode())
+            reply(ReplyKind.FAILED, f"malformed fetch: {error}".encode())
             return
         if self._log.foreign_leader_id is not None:
-            reply(Outcome.FAILED, b"this voter's metadata is of another history than the leader's")
+            reply(ReplyKind.FAILED, b"this voter's metadata is of another history than the leader's")
         elif isinstance(request, FetchSnapshot):
-            reply(Outcome.DONE, encode(self._chunk(request)))
+            reply(ReplyKind.DONE, encode(self._chunk(request)))
         elif self._has_entries(request) or request.wait_ms <= 0:
             self._answer(request, reply)
         else:
@@ -137,7 +137,7 @@ class LogServer:
             entries=entries[:kept],
             is_other_history=self._log.contradicts_observer(request.from_index - 1, *request.last_command),
         )
-        reply(Outcome.DONE, encode(answer))
+        reply(ReplyKind.DONE, encode(answer))
 
     def _chunk(self, request: FetchSnapshot) -> SnapshotChunk:
         snapshot = self._snapshot_at(request.snapshot_index)

@@ -101,7 +101,7 @@ class Channel(IntEnum):
     FORMATION = 2  # a voter that is not formatted yet
 
 
-class Outcome(IntEnum):
+class ReplyKind(IntEnum):
     """How a request ended at the node that handled it."""
 
     DONE = 0
@@ -121,7 +121,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
     """The answer to the request with this correlation id; `payload` is an error message unless DONE."""
 
     correlation_id: int
-    outcome: Outcome
+    outcome: ReplyKind
     payload: bytes
 
 

@@ -16,7 +16,7 @@ import structlog
 
 from kraft.errors import OutcomeUnknown, PeerUnavailable
 from kraft.peers.connection import PeerConnection
-from kraft.peers.frames import MAX_FRAME_BYTES, Answer, Channel, FrameKind, Outcome, Request, encode_frame
+from kraft.peers.frames import MAX_FRAME_BYTES, Answer, Channel, FrameKind, ReplyKind, Request, encode_frame
 from wire.errors import ErrorCode, RefusedError
 
 MAX_PAYLOAD_BYTES: Final = MAX_FRAME_BYTES - 1024
@@ -25,7 +25,7 @@ MAX_ACCEPTED_REQUESTS: Final = 256
 
 SentRequest = tuple[PeerConnection, int]
 OnAnswer = Callable[[bytes | Exception], None]
-Reply = Callable[[Outcome, bytes], None]
+Reply = Callable[[ReplyKind, bytes], None]
 Handler = Callable[[int, bytes, Reply], None]
 
 _log = structlog.get_logger("kraft.peer")
@@ -102,7 +102,7 @@ class PeerRequests:
         answering = self._accepted_counts.get(connection, 0)
         if handler is None or answering >= MAX_ACCEPTED_REQUESTS:
             reason = b"not ready for such requests yet" if handler is None else b"too many requests at once"
-            _send_answer(connection, Answer(request.correlation_id, Outcome.NOT_STARTED, reason))
+            _send_answer(connection, Answer(request.correlation_id, ReplyKind.NOT_STARTED, reason))
             return
         self._accepted_counts[connection] = answering + 1
         handler(connection.node_id, request.payload, self._reply_to(connection, request.correlation_id))
@@ -114,12 +114,12 @@ class PeerRequests:
             on_answer(OutcomeUnknown(f"the connection to node {connection.node_id} was lost before its answer"))
 
     def _reply_to(self, connection: PeerConnection, correlation_id: int) -> Reply:
-        def reply(outcome: Outcome, payload: bytes) -> None:
+        def reply(outcome: ReplyKind, payload: bytes) -> None:
             if connection not in self._accepted_counts:
                 return  # the link is lost
             self._accepted_counts[connection] -= 1
             if len(payload) > MAX_PAYLOAD_BYTES:
-                outcome, payload = Outcome.FAILED, f"its answer of {len(payload)} bytes is too long".encode()
+                outcome, payload = ReplyKind.FAILED, f"its answer of {len(payload)} bytes is too long".encode()
             _send_answer(connection, Answer(correlation_id, outcome, payload))
 
         return reply
@@ -130,9 +130,9 @@ def _send_answer(connection: PeerConnection, answer: Answer) -> None:
 
 
 def _result_of(node_id: int, answer: Answer) -> bytes | Exception:
-    if answer.outcome is Outcome.DONE:
+    if answer.outcome is ReplyKind.DONE:
         return answer.payload
     message = f"node {node_id}: {answer.payload.decode(errors='replace')}"
-    if answer.outcome is Outcome.NOT_STARTED:
+    if answer.outcome is ReplyKind.NOT_STARTED:
         return PeerUnavailable(message)
     return OutcomeUnknown(message)

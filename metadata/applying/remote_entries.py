@@ -39,8 +39,8 @@ def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResul
         case StorePartitions():
             remote = _with_changes(image, change)
         case SeeStore(broker_id=broker_id, sees=sees):
-            seeing = {*remote.seeing_brokers} - {broker_id} | ({broker_id} if sees else set())
-            remote = replace(remote, seeing_brokers=tuple(sorted(seeing)))
+            with_same_store = {*remote.brokers_with_same_store} - {broker_id} | ({broker_id} if sees else set())
+            remote = replace(remote, brokers_with_same_store=tuple(sorted(with_same_store)))
         case AnnounceCheckpoint(expected=expected, announced=announced) if expected == remote.checkpoint:
             if remote.announced is None or remote.announced.number != announced.number:
                 remote = replace(remote, announced=announced)
@@ -70,7 +70,7 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
                 last_crc = change.last_crc if isinstance(change, NewManifestWithCrc) else UNKNOWN_CRC
                 crcs.setdefault(topic.topic_id, {})[change.partition] = last_crc
         else:
-            may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.seeing_brokers}
+            may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.brokers_with_same_store}
             partitions[change.partition] = _with_start(stored, change, may_free=may_free)
     if not changed:
         return image.remote
@@ -121,7 +121,7 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
     if not change.is_new_store:
         return remote
     topics = {topic_id: stored for topic_id, stored in remote.topics.items() if topic_id in image.topics}
-    return _with_crcs(replace(remote, topics=topics, seeing_brokers=()), {})
+    return _with_crcs(replace(remote, topics=topics, brokers_with_same_store=()), {})
 
 
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:

@@ -30,7 +30,7 @@ from metadata.commands import (
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
 from metadata.deciding.decisions import decide
 from metadata.deciding.elections import Election, SettledTopics, elect
-from metadata.deciding.hold import Hold
+from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import is_of_another_quorum, judge
@@ -93,7 +93,7 @@ class Controller:
         """The last troubles with their facts: every heartbeat asks for them, and they seldom change."""
         self.voters_count: Callable[[], int] = lambda: 1
         """How many voters the quorum has; the driver sets it."""
-        self.hold = Hold(settings.session_timeout_ms)
+        self.hold = StaleMetadataHold(settings.session_timeout_ms)
 
     def activate(self, image: Image, now_ms: int, silent_since_ms: Mapping[int, int] | None = None) -> None:
         """Start without sessions, after this node became the quorum's leader and passed its `barrier`.

@@ -22,7 +22,7 @@ def hold_reason(broker_ids: Sequence[int]) -> str:
     )
 
 
-class Hold:
+class StaleMetadataHold:
     """The brokers whose directories are ahead of the metadata; `now_ms` is monotonic time."""
 
     def __init__(self, lasts_ms: int) -> None:

@@ -40,7 +40,7 @@ class Keeping(NamedTuple):
     notes: list[str]
 
 
-class Keeper:
+class RedundancyKeeper:
     """The decisions of one controller; `now_ms` is monotonic time."""
 
     def __init__(self) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Annotated, Final
 from uuid import UUID
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from metadata import bounds
 from metadata.integers import MAX_INT64
@@ -76,7 +76,7 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     checkpoint_ms: TimeField = -1
     announced: CheckpointToken | None = None
     """The next one, which may be written already."""
-    seeing_brokers: tuple[bounds.BrokerIdField, ...] = ()
+    brokers_with_same_store: tuple[bounds.BrokerIdField, ...] = field(default=(), name="seeing_brokers")  # as stored
     """Those that have found one of these tokens in the store at their URL, at their last look that had a result."""
     is_swept: bool = True
     """Whether no topic is stored, and the sweep has deleted the files of former ones."""

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from broker.purgatory import SWEEP_WAITERS_MIN, Completion, Outcome, Purgatory, Waiter
+from broker.purgatory import SWEEP_WAITERS_MIN, Completion, Purgatory, WaitEnd, Waiter
 
 
 class Asker:
@@ -25,7 +25,7 @@ def test_a_waiter_completes_when_its_offset_is_reached() -> None:
     purgatory.advance("pay-1", 99)
     assert [] == asker.answers
     purgatory.advance("pay-0", 10)
-    assert [Outcome.REACHED] == asker.answers
+    assert [WaitEnd.REACHED] == asker.answers
 
 
 def test_waiters_of_a_partition_complete_in_the_order_of_their_offsets() -> None:
@@ -55,7 +55,7 @@ def test_a_waiter_that_expired_does_not_complete_again() -> None:
     assert [] == asker.answers
     purgatory.expire(50)
     purgatory.advance("pay-0", 10)
-    assert [Outcome.EXPIRED] == asker.answers
+    assert [WaitEnd.EXPIRED] == asker.answers
     assert purgatory.next_deadline_ms is None
     assert 0 == len(purgatory)
 

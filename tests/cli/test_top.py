@@ -7,9 +7,9 @@ import time
 import pytest
 
 from cli.monitor.cluster_view import ClusterView
-from cli.monitor.feed import Reading
 from cli.monitor.group_lags import GroupLags
 from cli.monitor.node_counts import Traffic, parse_counts, rates_between
+from cli.monitor.poller import Reading
 from cli.monitor.top_text import Space, lines
 from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import clip, fit, printable, width_of

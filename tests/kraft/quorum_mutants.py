@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
-from kraft.core import Core, Outcome
+from kraft.core import Core, OnOutcome
 from kraft.errors import DamagedError
 from kraft.files.disk import NEW_SUFFIX, Disk
 from kraft.files.journal import DurableJournal
@@ -117,7 +117,7 @@ def a_start_does_not_sync() -> Iterator[None]:
 
 @mutant("a barrier is answered without asking anybody", StaleBarrierError)
 def barriers_without_a_majority() -> Iterator[None]:
-    def barrier(core: Core, outcome: Outcome) -> None:
+    def barrier(core: Core, outcome: OnOutcome) -> None:
         if core.is_leader:
             outcome(core.applied, None)
 

@@ -10,7 +10,7 @@ from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.fetching import log_follower
 from kraft.fetching.log_fetch import MAX_ANSWER_BYTES, FetchLog, FetchSnapshot, decode_answer, encode
 from kraft.fetching.log_server import LogServer
-from kraft.peers.frames import Outcome
+from kraft.peers.frames import ReplyKind
 from tests.kraft.quorum_clusters import ThreadCluster
 from tests.waiting import until
 
@@ -160,14 +160,14 @@ class Asker:
 
     def __init__(self, server: LogServer) -> None:
         self.server = server
-        self.answers: list[tuple[Outcome, bytes]] = []
+        self.answers: list[tuple[ReplyKind, bytes]] = []
 
     def ask(self, question) -> None:
         self.server.serve(9, encode(question), lambda outcome, payload: self.answers.append((outcome, payload)))
 
     def last(self):
         outcome, payload = self.answers[-1]
-        assert outcome is Outcome.DONE
+        assert outcome is ReplyKind.DONE
         assert len(payload) <= MAX_ANSWER_BYTES
         return decode_answer(payload)
 
@@ -247,7 +247,7 @@ class TestLogServer:
     async def test_a_malformed_question_is_answered_as_failed(self, serve):
         asker = serve(FakeLog([]))
         asker.server.serve(9, b"\xc1", lambda outcome, payload: asker.answers.append((outcome, payload)))
-        assert Outcome.FAILED == asker.answers[-1][0]
+        assert ReplyKind.FAILED == asker.answers[-1][0]
 
 
 async def test_observers_of_a_cluster_that_comes_and_goes_end_up_alike(start_cluster):

@@ -16,7 +16,7 @@ from kraft.peers.frames import (
     FrameKind,
     FrameReader,
     Hello,
-    Outcome,
+    ReplyKind,
     Request,
     decode_body,
     encode_frame,
@@ -122,7 +122,7 @@ def test_values_survive_encoding_and_decoding():
         (FrameKind.RAFT, VOTE),
         (FrameKind.RAFT, append),
         (FrameKind.HELLO, HELLO),
-        (FrameKind.ANSWER, Answer(5, Outcome.FAILED, b"why")),
+        (FrameKind.ANSWER, Answer(5, ReplyKind.FAILED, b"why")),
     ):
         ((read_kind, body),) = read_all(FrameReader(10_000), [bytes(encode_frame(kind, value))])
         assert (kind, value) == (read_kind, decode_body(read_kind, body))

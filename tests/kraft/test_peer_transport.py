@@ -19,7 +19,7 @@ import structlog
 from kraft.errors import OutcomeUnknown, PeerUnavailable
 from kraft.peers import connection as peer_connection
 from kraft.peers import transport as peer_transport
-from kraft.peers.frames import Channel, FrameKind, Hello, Outcome, encode_frame
+from kraft.peers.frames import Channel, FrameKind, Hello, ReplyKind, encode_frame
 from kraft.peers.origins import dated_origin
 from kraft.peers.transport import PeerTransport
 from kraft.voter_set import Lineage, VoterSet
@@ -146,7 +146,7 @@ class TestMessages:
         """S16: the core syncs its journal between the two."""
         one, two = pair
         two.transport.send(Voter(1), VOTE)
-        answer_with(one, lambda *_: (Outcome.DONE, b"sent later, and here already"))
+        answer_with(one, lambda *_: (ReplyKind.DONE, b"sent later, and here already"))
         await two.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
         assert [] == one.messages
         two.transport.flush()
@@ -314,7 +314,7 @@ async def asking(start, tmp_path) -> tuple[Peer, Peer]:
     return voter, observer
 
 
-def answer_with(peer: Peer, answer: Callable[[int, bytes], tuple[Outcome, bytes] | None]) -> list[bytes]:
+def answer_with(peer: Peer, answer: Callable[[int, bytes], tuple[ReplyKind, bytes] | None]) -> list[bytes]:
     asked: list[bytes] = []
 
     def handler(node_id, payload, reply) -> None:
@@ -331,7 +331,7 @@ class TestRequests:
     async def test_both_sides_ask_over_the_one_connection(self, asking):
         voter, observer = asking
         for one, other, other_id in ((voter, observer, 2), (observer, voter, 1)):
-            answer_with(other, lambda node_id, payload: (Outcome.DONE, b"%d:%s" % (node_id, payload)))
+            answer_with(other, lambda node_id, payload: (ReplyKind.DONE, b"%d:%s" % (node_id, payload)))
             answer = await one.transport.requests.call(other_id, Channel.NODE, b"q", timeout_s=5)
             assert b"%d:q" % (3 - other_id) == answer
 
@@ -345,7 +345,7 @@ class TestRequests:
         ]
         await until(lambda: len(held) == 200)
         for payload, reply in reversed(held):
-            reply(Outcome.DONE, payload * 2)
+            reply(ReplyKind.DONE, payload * 2)
         assert [b"%d" % n * 2 for n in range(200)] == await asyncio.gather(*calls)
 
     async def test_no_link_is_peer_unavailable(self, asking):
@@ -374,7 +374,7 @@ class TestRequests:
 
     async def test_a_failed_handler_is_outcome_unknown(self, asking):
         voter, observer = asking
-        answer_with(voter, lambda *_: (Outcome.FAILED, b"it broke"))
+        answer_with(voter, lambda *_: (ReplyKind.FAILED, b"it broke"))
         with pytest.raises(OutcomeUnknown, match="node 1: it broke"):
             await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
 
@@ -384,8 +384,8 @@ class TestRequests:
         voter.transport.requests.set_handler(Channel.NODE, lambda _, __, reply: replies.append(reply))
         with pytest.raises(OutcomeUnknown, match="did not answer within"):
             await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=0.05)
-        replies[0](Outcome.DONE, b"late")
-        answer_with(voter, lambda *_: (Outcome.DONE, b"in time"))
+        replies[0](ReplyKind.DONE, b"late")
+        answer_with(voter, lambda *_: (ReplyKind.DONE, b"in time"))
         assert b"in time" == await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
 
     async def test_a_link_lost_before_the_answer_is_outcome_unknown(self, asking):
@@ -409,7 +409,7 @@ class TestRequests:
             for node_id in (2, 3):
                 peer.transport.set_peer_endpoint(node_id, *configs[node_id].listen)
         await until(lambda: 3 in two.transport.connected_ids() and 2 in three.transport.connected_ids())
-        answer_with(three, lambda *_: (Outcome.DONE, b"here"))
+        answer_with(three, lambda *_: (ReplyKind.DONE, b"here"))
         assert b"here" == await two.transport.requests.call(3, Channel.NODE, b"", timeout_s=5)
 
     @pytest.mark.parametrize("nowhere", [("a..b", 1), ("x" * 64 + ".example", 1), ("127.0.0.1", 1 << 20)])

@@ -6,7 +6,7 @@ from broker.health.cluster_health import health_of
 from broker.health.trouble_reasons import NodeView
 from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
-from metadata.deciding.keeper import LOSS_NOTICE_MS, Keeper
+from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
 from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import StoredPartition
@@ -77,7 +77,7 @@ def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(
     ],
 )
 def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
-    world, keeper = world_at(SAFEGUARDS_METADATA_VERSION), Keeper()
+    world, keeper = world_at(SAFEGUARDS_METADATA_VERSION), RedundancyKeeper()
 
     def notices() -> list[str]:
         return health_of(world.image, leader_id=1, disk_reasons=[], view=NodeView(node_id=1, voters=[1])).notices

@@ -12,7 +12,7 @@ from metadata.broker_settings import CLUSTER_WIDE, throttle_bytes_per_s
 from metadata.commands import BeginTimeline
 from metadata.deciding import recovery_plan, voter_choice
 from metadata.deciding.decision_context import TopicPolicy
-from metadata.deciding.keeper import Keeper, QuorumView
+from metadata.deciding.keeper import QuorumView, RedundancyKeeper
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, next_generation, plan_recovery
 from metadata.deciding.voter_choice import Candidate, Fitness, choose_voters, next_voter_step
 from metadata.keeping import GROWING
@@ -104,7 +104,7 @@ class Kept(World):
             brokers=brokers, policy=TopicPolicy(default_partitions_count=6, default_replication_factor=GROWING)
         )
         self.upgrade()
-        self.keeper, self.disk_percents, self.notes = Keeper(), {}, ""
+        self.keeper, self.disk_percents, self.notes = RedundancyKeeper(), {}, ""
         self.configure(broker_lost_after_ms=str(LOST_AFTER_MS), **settings)
 
     def configure(self, **settings: str) -> None:

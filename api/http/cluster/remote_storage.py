@@ -109,7 +109,7 @@ async def post_confirmation(request: web.Request) -> web.Response:
     ownership = context.node.remote.service.ownership
     with audited({"change": "confirm the places of the directories"}):
         had_moved = await ownership.places.confirm()
-    ownership.look_soon()
+    ownership.check_soon()
     return json_reply(ConfirmationData(had_moved=had_moved))
 
 

@@ -41,7 +41,7 @@ class GroupTopic(NamedTuple):
     topic: str
 
 
-class Progress(NamedTuple):
+class GroupProgress(NamedTuple):
     """How far a group has read a topic."""
 
     group: Group
@@ -94,9 +94,9 @@ class LagHistory:
 
 async def progress_of(
     context: Context, groups: Iterable[Group], is_wanted: Callable[[str], bool]
-) -> dict[GroupTopic, Progress]:
+) -> dict[GroupTopic, GroupProgress]:
     """Return the progress on each existing, wanted topic that a group has committed offsets for or reads now."""
-    image, pace, found = context.node.image, Pace(), dict[GroupTopic, Progress]()
+    image, pace, found = context.node.image, Pace(), dict[GroupTopic, GroupProgress]()
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:
@@ -110,7 +110,9 @@ async def progress_of(
             if (topic := image.topic(name)) is not None and is_wanted(name):
                 committed = group.offsets.by_topic.get(name, {})
                 offsets = {index: one.offset for index, one in committed.items() if index < len(topic.partitions)}
-                found[GroupTopic(group.group_id, name)] = Progress(group, offsets, member_ids, queue_lags.get(name))
+                found[GroupTopic(group.group_id, name)] = GroupProgress(
+                    group, offsets, member_ids, queue_lags.get(name)
+                )
             await pace.pause_if_due()
     return found
 
@@ -124,7 +126,7 @@ def _queue_lags(views: Iterable[PartitionView]) -> dict[str, int | None]:
     return lags
 
 
-async def read_lags(context: Context, progress: Mapping[GroupTopic, Progress]) -> dict[GroupTopic, int | None]:
+async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgress]) -> dict[GroupTopic, int | None]:
     """Ask the leaders, and return the sum of each group's lags on each topic.
 
     The sum is None if the group has committed nothing there, or if a leader does not answer.
@@ -141,7 +143,7 @@ async def read_lags(context: Context, progress: Mapping[GroupTopic, Progress]) -
     return dict(await pace.collect((key, _lag(key.topic, one, states)) for key, one in progress.items()))
 
 
-def _lag(topic: str, progress: Progress, states: States) -> int | None:
+def _lag(topic: str, progress: GroupProgress, states: States) -> int | None:
     total = 0
     for partition, offset in progress.offsets.items():
         state = states.get((topic, partition))

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 
 from api.http.access.rights import client_rights
 from api.http.groups.group_resources import StateName
-from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupTopic, Progress, progress_of, read_lags
+from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupProgress, GroupTopic, progress_of, read_lags
 from api.http.protocol.answers import Answer, Listing, ListMetadata
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.query import Query
@@ -140,7 +140,9 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     return _Found(data, len(progress))
 
 
-def _topic_lag(key: GroupTopic, progress: Progress, lag: int | None, samples: list[tuple[int, int | None]]) -> TopicLag:
+def _topic_lag(
+    key: GroupTopic, progress: GroupProgress, lag: int | None, samples: list[tuple[int, int | None]]
+) -> TopicLag:
     return TopicLag(
         consumer_group_id=key.group_id,
         topic_name=key.topic,

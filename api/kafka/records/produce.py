@@ -23,7 +23,7 @@ from api.kafka.settings import KafkaSettings
 from broker.async_purgatory import AsyncPurgatory
 from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
 from broker.errors import OutcomeUnknownError
-from broker.purgatory import Completion, Outcome, Waiter
+from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
 from broker.schemas.validation import QUICK_WEIGHT_MAX, Validation, check_and_validate, passes_at_once
 from logstore.append_rules import CheckedBatches, check_append
@@ -256,7 +256,7 @@ class _Produce:
 
     def _on_wait_end(self, wait: "_Wait", completion: Completion) -> None:
         self._left -= 1
-        if completion is not Outcome.REACHED:
+        if completion is not WaitEnd.REACHED:
             self._set_unknown(wait, completion)
         if not self._left and self._later is not None and not self._later.done():
             self._later.set_result(self._answer())
@@ -277,7 +277,7 @@ class _Produce:
         return self._later
 
     def _set_unknown(self, wait: "_Wait", completion: Completion) -> None:
-        if completion is Outcome.EXPIRED:
+        if completion is WaitEnd.EXPIRED:
             completion = wait.replica.commit_timeout_error(wait.appended, timeout_ms=self._timeout_ms)
         assert isinstance(completion, OutcomeUnknownError), completion
         wait.answers[wait.position] = self._refusal(wait.data, completion, wait.topic)

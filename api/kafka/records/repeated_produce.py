@@ -25,7 +25,7 @@ from api.kafka.records.produce_destination import Destination
 from api.kafka.records.produce_series import ProduceSeries
 from broker.batch_checks import LOOP_WEIGHT_MAX, weight_of_batch
 from broker.errors import OutcomeUnknownError
-from broker.purgatory import Completion, Outcome
+from broker.purgatory import Completion, WaitEnd
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from logstore.append_rules import CheckedBatches, check_append
@@ -92,12 +92,12 @@ class PendingProduce(PendingAnswer):
 
     def _answer(self, completion: Completion) -> bytes | Message:
         destination, appended = self._destination, self._appended
-        if completion is Outcome.REACHED:
+        if completion is WaitEnd.REACHED:
             numbers = appended.base_offset, appended.timestamp_ms, self._log_start_offset
             if self._caller.throttle.is_on:
                 return destination.response(*numbers)
             return destination.encoded(self.header.correlation_id, *numbers)
-        if completion is Outcome.EXPIRED:
+        if completion is WaitEnd.EXPIRED:
             completion = destination.replica.commit_timeout_error(appended, timeout_ms=destination.timeout_ms)
         assert isinstance(completion, OutcomeUnknownError), completion
         return produce.refusal(self._caller, self.header, destination.request, completion, destination.topic)

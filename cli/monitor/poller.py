@@ -1,4 +1,4 @@
-"""`Feed`: reads something again and again in a thread of its own, so that a slow answer delays nothing else."""
+"""`Poller`: reads something again and again in a thread of its own, so that a slow answer delays nothing else."""
 
 import threading
 import time
@@ -19,11 +19,11 @@ class Reading(NamedTuple, Generic[T]):
     value: T
 
 
-class Feed(Generic[T]):
+class Poller(Generic[T]):
     """`latest` and `before` are the last two readings; `failure` is that of the last attempt."""
 
     def __init__(self, client: HttpClient, read: Callable[[HttpClient], T], interval_s: float) -> None:
-        """`client`: only for this feed, which closes it at its end."""
+        """`client`: only for this poller, which closes it at its end."""
         self.latest: Reading[T] | None = None
         self.before: Reading[T] | None = None
         self.failure: Failure | None = None
