@@ -37,6 +37,8 @@ from metadata.topic_names import OFFSETS_TOPIC
 PRODUCER_ID_STEP: Final = 2**32
 GENERATION_PRODUCER_ID_STEP: Final = 2**40
 """A lost majority may have run on, and each of its controllers skips up to 2^30 ids."""
+GENERATION_INDEX_STEP: Final = 2**32
+"""How far the index jumps in a recovery from a lost majority, as `INDEX_JUMP` in kraft/generations.py."""
 INDEX_STEP: Final = 10_000
 """More entries than a voter keeps with its default settings: every voter replaces the commands of the recovery by a
 snapshot, which older releases can read."""
@@ -129,10 +131,19 @@ def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
         unknown_topics=tuple(islice(unknown, NAMED_TOPICS_MAX)),
         partitions_behind_count=sum(_is_behind(image.partition(*key), logs) for key, logs in holders.items()),
     )
-    indexes_ahead = max([0, *(position.index - image.applied_index for position in positions)])
+    indexes_ahead = max([0, *(_entries_ahead(position.index, image) for position in positions)])
     has_older_readers = image.cluster_metadata_version < OPERATIONS_METADATA_VERSION
     is_complete = not report.silent_node_ids and not has_older_readers
     return RecoveryPlan(commands, indexes_ahead + (0 if is_complete else INDEX_STEP), report)
+
+
+def _entries_ahead(index: int, image: Image) -> int:
+    """How many more entries were committed up to `index` than up to the image.
+
+    The metadata may be from before a recovery from a lost majority, whose jump of the index does not count. No broker
+    has got one of those indexes as its epoch, and the quorum would need days and a whole disk to skip them one by one.
+    """
+    return index % GENERATION_INDEX_STEP - image.applied_index % GENERATION_INDEX_STEP
 
 
 def next_generation(image: Image, plan: RecoveryPlan, *, index: int, timeline_id: UUID, secret: bytes) -> Image:

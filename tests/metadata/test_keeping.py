@@ -7,7 +7,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
+from kraft.generations import INDEX_JUMP
 from metadata.broker_settings import CLUSTER_WIDE, throttle_bytes_per_s
 from metadata.commands import BeginTimeline
 from metadata.deciding import recovery_plan, voter_choice
@@ -15,6 +17,7 @@ from metadata.deciding.decision_context import TopicPolicy
 from metadata.deciding.keeper import QuorumView, RedundancyKeeper
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, next_generation, plan_recovery
 from metadata.deciding.voter_choice import Candidate, Fitness, choose_voters, next_voter_step
+from metadata.directory_proofs import DirectoryProof, Position
 from metadata.keeping import GROWING
 from metadata.locations import Location
 from metadata.requests import (
@@ -349,6 +352,17 @@ def recovery_gives_nothing_twice() -> None:
 
 def test_v10_a_recovery_gives_no_epoch_or_producer_id_twice():
     recovery_gives_nothing_twice()
+
+
+def test_metadata_from_before_a_lost_majority_is_recovered_without_skipping_the_jump_of_its_index():
+    world = Kept(3)
+    old, first = world.image, world.image.brokers[1]
+    proof = DirectoryProof(position=Position(index=old.applied_index + INDEX_JUMP + 40))
+    request = RegistrationRequest(
+        broker_id=1, cluster_id=CLUSTER_ID, incarnation_id=an_id(1), directory_ids=(), http=first.http, peer=first.peer
+    )
+    plan = plan_recovery(old, [NodeLogs(registration=replace(request, proofs=(proof,)), logs=())])
+    assert recovery_plan.INDEX_STEP + 40 == plan.skipped_entries
 
 
 @pytest.mark.parametrize("jump", ["GENERATION_PRODUCER_ID_STEP", "EPOCH_STEP"])
