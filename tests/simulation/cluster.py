@@ -35,6 +35,8 @@ OPERATOR_LOOKS_S: Final = 0.3
 class SimulatedCluster:
     """Nodes 1 to n; the first three or five are voters."""
 
+    process_class = SimulatedProcess
+
     def __init__(
         self,
         loop: VirtualLoop,
@@ -86,6 +88,10 @@ class SimulatedCluster:
             ConfigChange(name="retention.ms", value=str(self.retention_ms)),
         )
 
+    def key_for(self, value: int) -> bytes | None:
+        """The key of the record with this value. Only runs with a compacted topic need one."""
+        return None
+
     def checkers(self, topic_id: uuid.UUID, partition: int) -> PartitionCheckers:
         return self.watch.of((topic_id, partition))
 
@@ -93,7 +99,7 @@ class SimulatedCluster:
 
     def start(self, node_id: int) -> None:
         if node_id not in self.processes:
-            self.processes[node_id] = SimulatedProcess(self, self.machines[node_id])
+            self.processes[node_id] = self.process_class(self, self.machines[node_id])
 
     def kill(self, node_id: int) -> None:
         """kill -9: the machine keeps running and resets the connections of the process."""

@@ -6,6 +6,9 @@ from tests.simulation.backups.course import BackupCourse, BackupNemesis
 from tests.simulation.clock_faults import OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
+from tests.simulation.everything.cluster import WholeCluster
+from tests.simulation.everything.course import EverythingCourse
+from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
 from tests.simulation.mirrors.course import MirrorCourse
 from tests.simulation.nemesis import Nemesis
@@ -32,6 +35,7 @@ QUEUES: Final = "queues"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
+EVERYTHING: Final = "everything"
 
 
 class Kind(NamedTuple):
@@ -54,5 +58,6 @@ KINDS: Final = {
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
+    EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

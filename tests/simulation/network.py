@@ -117,6 +117,12 @@ class Network:
                 broken += 1
         return broken
 
+    def reset_abandoned(self) -> None:
+        """Reset the connections whose other end has died unnoticed, as the kernel's probes do in the end."""
+        for connection in sorted(self._connections, key=lambda connection: connection.number):
+            if any(end.is_dead for end in connection.ends):
+                connection.break_off()
+
     def next_number(self) -> int:
         self._connections_made += 1
         return self._connections_made
@@ -194,6 +200,9 @@ class Server:
         if self.sockets:
             self.sockets = []
             self._network.close(self._port)
+
+    async def wait_closed(self) -> None:
+        """Nothing is left to wait for after `close`."""
 
 
 class Connection:

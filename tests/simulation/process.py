@@ -47,6 +47,10 @@ def port_of(node_id: int) -> int:
     return 9_000 + node_id
 
 
+def http_port_of(node_id: int) -> int:
+    return 8_000 + node_id
+
+
 def tls_port_of(node_id: int) -> int:
     """For clients only."""
     return 9_500 + node_id
@@ -84,9 +88,7 @@ class SimulatedProcess:
 
     async def _run(self) -> None:
         cluster, node_id = self._cluster, self.machine.address
-        ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]), cluster.store)
-        identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
-        self.node = node = Node(config_of(node_id, cluster.voters, cluster.settings), identity, None, ports)
+        self.node = node = await self._make_node()
         settings = KafkaSettings(in_flight_bytes_max=IN_FLIGHT_BYTES_MAX)
         self.kafka = context = KafkaContext(node, settings, chance=cluster.rng)
         at = Listener("PLAINTEXT", "127.0.0.1", port_of(node_id))
@@ -97,13 +99,24 @@ class SimulatedProcess:
             KafkaListener(context, at, is_replication=True): at,
             KafkaListener(context, over_tls, is_replication=False, tls=tls): None,
         }
-        await self._served.start(listeners, advertised_http=Listener("http", "127.0.0.1", 1))
+        http = Listener("http", "127.0.0.1", http_port_of(node_id))
+        await self._served.start(listeners, self._new_http_listeners, advertised_http=http)
         self._is_started = True
         await node.failed.wait()
         if isinstance(node.failure, OtherHistoryError) and not self._is_terminated:
             await self._served.drain(DRAIN_S)
             await self._served.stop()
             self._cluster.start_again(node_id, gives_up_journal=node.failure.gives_up_journal)
+
+    async def _make_node(self) -> Node:
+        cluster, node_id = self._cluster, self.machine.address
+        ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]), cluster.store)
+        identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
+        return Node(config_of(node_id, cluster.voters, cluster.settings), identity, None, ports)
+
+    def _new_http_listeners(self) -> tuple[Any, ...]:
+        """None in most kinds of runs."""
+        return ()
 
     def terminate(self) -> None:
         """SIGTERM: hand over, answer what waits, close the logs and end."""

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from tests.simulation.hunt import MUTANTS, hunt
 from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
+    EVERYTHING,
     GROUPS,
     MIRRORS,
     ONE_FAILURE,
@@ -243,6 +244,20 @@ def test_a_partition_has_one_owner_in_many_more_runs() -> None:
     assert {"conversions to classic", "STALE_MEMBER_EPOCH", "changes group", "add partition"} <= (+drawn).keys()
 
 
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        (4,),
+    ],
+    ids=str,
+)
+def test_all_features_keep_their_promises_through_the_recipes_of_the_manual(seeds: Sequence[int]) -> None:
+    drawn = sum((ran.outcomes + ran.transactions for ran in (checked(seed, EVERYTHING) for seed in seeds)), Counter())
+    assert drawn["ok"] >= 30 * len(seeds)
+    assert {"kraft quorum recover", "committed", "deliveries", "restored records"} <= drawn.keys()
+
+
 def find(mutant: Mutant, record_property: RecordProperty) -> None:
     hunted = hunt(mutant, FIRST_SEEDS.get(mutant.name, 0))
     record_property(HUNTED, str(hunted))
@@ -291,11 +306,12 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STGRMQL".index(promise[0]), int(promise[1:])
+    return "STGRMQVL".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(
-    "kind", [TRANSACTIONS, *(pytest.param(one, marks=pytest.mark.long) for one in (REPLICATION, OPERATOR, GROUPS))]
+    "kind",
+    [TRANSACTIONS, *(pytest.param(one, marks=pytest.mark.long) for one in (REPLICATION, OPERATOR, GROUPS, EVERYTHING))],
 )
 def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
     """The order of sets depends on hashes, which differ between processes; no run may depend on it."""

@@ -30,6 +30,8 @@ RETRANSMIT_S: Final = 0.25
 class Socket:
     """What `get_extra_info("socket")` returns."""
 
+    family = socket.AF_INET
+
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self.user_timeout_s = 0.0

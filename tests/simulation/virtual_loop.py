@@ -187,7 +187,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 if not future.cancelled():
                     future.set_result(result)
 
-        executor.submit(run)
+        if executor is None:
+            self.call_soon(run)
+        else:
+            executor.submit(run)
         return future
 
     # ---- the end

@@ -41,6 +41,7 @@ FENCED: Final = {
 
 
 class Member(Client, ABC):
+    group_id = GROUP
     topics: tuple[str, ...] = (LASTING_TOPIC,)
 
     def __init__(self, cluster: SimulatedCluster, number: int, owners: Owners) -> None:
@@ -111,7 +112,10 @@ class Member(Client, ABC):
                 epoch = self.epoch
             offset, is_late = next(self._owners.offsets), epoch < self.epoch
             topics = [OffsetCommitRequestTopic("", partition[0], [OffsetCommitRequestPartition(partition[1], offset)])]
-            request, sent_s = OffsetCommitRequest(GROUP, epoch, member_id, topics=topics), self.cluster.loop.time()
+            request, sent_s = (
+                OffsetCommitRequest(self.group_id, epoch, member_id, topics=topics),
+                self.cluster.loop.time(),
+            )
             try:
                 answer = await self.ask(self.leader_of(0, OFFSETS_TOPIC), ApiKey.OFFSET_COMMIT, 10, request)
             except OSError:
@@ -156,14 +160,14 @@ class ConsumerMember(Member):
     def _heartbeat(self, sent: list[Partition] | None) -> ConsumerGroupHeartbeatRequest:
         """`sent`: the owned partitions of the last request that succeeded; it confirms each new assignment."""
         owned = [TopicPartitions(*one) for one in by_topic(self.owned).items()]
-        ids = (GROUP, self.member_id, self.epoch, self._instance_id)
+        ids = (self.group_id, self.member_id, self.epoch, self._instance_id)
         if sent is None:
             return ConsumerGroupHeartbeatRequest(*ids, None, REBALANCE_MS, [*self.topics], None, self._assignor, owned)
         return ConsumerGroupHeartbeatRequest(*ids, topic_partitions=None if sent is self.owned else owned)
 
     async def _leave(self) -> None:
         epoch = -1 if self._instance_id is None else -2
-        request = ConsumerGroupHeartbeatRequest(GROUP, self.member_id, epoch, self._instance_id)
+        request = ConsumerGroupHeartbeatRequest(self.group_id, self.member_id, epoch, self._instance_id)
         await self._send(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)
 
 
@@ -173,14 +177,14 @@ class ClassicMember(Member):
     def __init__(self, cluster: SimulatedCluster, number: int, owners: Owners) -> None:
         super().__init__(cluster, number, owners)
         self._is_eager = self.rng.random() < 0.4
-        self._assigned_count: int | None = None
+        self._assigned_counts: dict[str, int] | None = None
 
     async def _take_part(self) -> None:
         while True:
             code = await self._join()
-            while code in (None, ErrorCode.NONE) and self._assigned_count in (None, self._partitions_count()):
+            while code in (None, ErrorCode.NONE) and self._assigned_counts in (None, self._partition_counts()):
                 await asyncio.sleep(INTERVAL_MS / 1000)
-                answer = await self._send(ApiKey.HEARTBEAT, HeartbeatRequest(GROUP, self.epoch, self.member_id))
+                answer = await self._send(ApiKey.HEARTBEAT, HeartbeatRequest(self.group_id, self.epoch, self.member_id))
                 code = None if answer is None else answer.error_code
             if code in FENCED:
                 self._read([])
@@ -201,12 +205,14 @@ class ClassicMember(Member):
             return again if joined is None else int(joined.error_code)
         self.epoch = joined.generation_id
         assignments = self._assign(joined)
-        request = SyncGroupRequest(GROUP, self.epoch, self.member_id, None, CONSUMER, joined.protocol_name, assignments)
+        request = SyncGroupRequest(
+            self.group_id, self.epoch, self.member_id, None, CONSUMER, joined.protocol_name, assignments
+        )
         synced = await self._send(ApiKey.SYNC_GROUP, request)
         if synced is None or synced.error_code:
             return again if synced is None else int(synced.error_code)
-        topic_id = self.cluster.watch.image.topic_ids[LASTING_TOPIC]
-        assigned = [(topic_id, index) for _, index in consumer_protocol.decode_assignment(synced.assignment)]
+        topic_ids, named = self.cluster.watch.image.topic_ids, consumer_protocol.decode_assignment(synced.assignment)
+        assigned = [(topic_ids[name], index) for name, index in named if name in topic_ids]
         if not self.owned:
             self._owners.joined(self.member_id, sent_s)
         has_lost = not set(self.owned) <= set(assigned)
@@ -214,22 +220,25 @@ class ClassicMember(Member):
         return again if has_lost else ErrorCode.NONE
 
     def _join_request(self) -> JoinGroupRequest:
-        owned = [consumer_protocol._TopicPartitions(LASTING_TOPIC, [index for _, index in self.owned])]
-        subscription = consumer_protocol._encoded(consumer_protocol._Subscription([LASTING_TOPIC], None, owned))
+        topic_ids, indexes = self.cluster.watch.image.topic_ids, by_topic(self.owned)
+        owned = [
+            consumer_protocol._TopicPartitions(name, [*indexes.get(topic_ids.get(name), ())]) for name in self.topics
+        ]
+        subscription = consumer_protocol._encoded(consumer_protocol._Subscription([*self.topics], None, owned))
         protocols = [JoinGroupRequestProtocol("cooperative-sticky", subscription)]
-        return JoinGroupRequest(GROUP, SESSION_MS, REBALANCE_MS, self.member_id, None, CONSUMER, protocols)
+        return JoinGroupRequest(self.group_id, SESSION_MS, REBALANCE_MS, self.member_id, None, CONSUMER, protocols)
 
     def _assign(self, joined: Any) -> list[SyncGroupRequestAssignment]:
-        self._assigned_count = self._partitions_count() if joined.leader == self.member_id else None
+        self._assigned_counts = self._partition_counts() if joined.leader == self.member_id else None
         members = {one.member_id: consumer_protocol.decode_subscription(one.metadata) for one in joined.members}
-        assigned = assign_sticky(members, {LASTING_TOPIC: self._partitions_count()})
+        assigned = assign_sticky(members, self._partition_counts())
         return [
             SyncGroupRequestAssignment(one, consumer_protocol.encode_assignment(own)) for one, own in assigned.items()
         ]
 
-    def _partitions_count(self) -> int:
-        image = self.cluster.watch.image
-        return len(image.topics[image.topic_ids[LASTING_TOPIC]].partitions)
+    def _partition_counts(self) -> dict[str, int]:
+        topics = filter(None, map(self.cluster.watch.image.topic, self.topics))
+        return {topic.name: len(topic.partitions) for topic in topics}
 
     async def _leave(self) -> None:
-        await self._send(ApiKey.LEAVE_GROUP, LeaveGroupRequest(GROUP, members=[MemberIdentity(self.member_id)]))
+        await self._send(ApiKey.LEAVE_GROUP, LeaveGroupRequest(self.group_id, members=[MemberIdentity(self.member_id)]))

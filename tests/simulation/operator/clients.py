@@ -53,7 +53,7 @@ class IdempotentProducer(PartitionClient):
 
     async def send(self) -> None:
         while True:
-            keys = [key for key, _ in partitions_of(self.cluster.watch.image)]
+            keys = self._targets()
             self.is_idle = self.cluster.sends_are_over or not keys
             if self.is_idle or (producer_id := await self._new_producer_id()) is None:
                 await self.rest(RETRY_S)
@@ -63,6 +63,9 @@ class IdempotentProducer(PartitionClient):
                 if self.cluster.sends_are_over or not await self.write(key, producer_id, sequence):
                     break
                 await self.rest(SEND_EVERY_S)
+
+    def _targets(self) -> list[Key]:
+        return [key for key, _ in partitions_of(self.cluster.watch.image)]
 
     async def write_to(self, keys: list[Key]) -> None:
         """Return when each of these partitions has acknowledged a record."""
@@ -85,7 +88,7 @@ class IdempotentProducer(PartitionClient):
     async def write(self, key: Key, producer_id: int, sequence: int) -> bool:
         """Send one record, again if it fails; returns whether it was acknowledged."""
         value = next(self._values)
-        records = [(None, str(value).encode(), (), MACHINE_EPOCH_MS)]
+        records = [(self.cluster.key_for(value), str(value).encode(), (), MACHINE_EPOCH_MS)]
         batch = build_batch(records, producer_id=producer_id, producer_epoch=0, base_sequence=sequence)
         data = TopicProduceData(
             topic_id=key[0], partition_data=[PartitionProduceData(index=key[1], records=bytes(batch))]

@@ -19,21 +19,25 @@ class Record(NamedTuple):
 
 def all_records(disk: Disk) -> set[Record]:
     """The records of all logs, of all that is set aside, and of log directories that the operator has moved away."""
-    storage = _reader_of(disk)
+    storage = reader_of(disk)
+    return {record for log in all_logs(storage) for record in _records_of(storage, log)}
+
+
+def all_logs(storage: SimulatedStorage) -> list[inspection.InspectedLog]:
+    """The folders that `all_records` reads."""
     directories = storage.list_directory("")
     directories += [place.path for directory in directories for place in places(storage, directory)]
-    logs = (log for directory in directories for log in inspection.list_logs(storage, directory))
-    return {record for log in logs for record in _records_of(storage, log)}
+    return [log for directory in directories for log in inspection.list_logs(storage, directory)]
 
 
 def log_records(disk: Disk, key: Key) -> list[Record]:
     """The records in the log of one replica."""
-    storage = _reader_of(disk)
+    storage = reader_of(disk)
     logs = (log for log in inspection.list_logs(storage, DISK) if (log.topic_id, log.partition) == key)
     return [record for log in logs for record in _records_of(storage, log)]
 
 
-def _reader_of(disk: Disk) -> SimulatedStorage:
+def reader_of(disk: Disk) -> SimulatedStorage:
     """The same files for another program, whose calls count for no fault of the node."""
     storage = SimulatedStorage()
     storage.root = disk.root

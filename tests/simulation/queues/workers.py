@@ -48,7 +48,10 @@ class Worker(Client, ABC):
 
     async def work(self) -> None:
         while True:
-            source = self.rng.choice(data_partitions(self.cluster))
+            if not (partitions := data_partitions(self.cluster)):
+                await self.rest(0.03)
+                continue
+            source = self.rng.choice(partitions)
             self._leader_id = self.leader_of(source.partition, source.topic)
             held = await self._begin(source)
             while held:
@@ -162,6 +165,7 @@ class HttpWorker(Worker):
     async def _call(self, call: BrokerCall[Any]) -> Any:
         cluster = self.cluster
         ready = [process for _, process in sorted(cluster.processes.items()) if process.is_ready]
+        ready = [process for process in ready if process.machine.address in cluster.node_ids]
         if not ready:
             return None
         process, answer, leader_id = self.rng.choice(ready), cluster.loop.create_future(), self._leader_id

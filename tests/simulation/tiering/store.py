@@ -29,6 +29,11 @@ class StoredFiles:
             raise cut_file(self, key, end)  # type: ignore[arg-type] # the same
         return self.files[key][start:end]
 
+    async def list(self, prefix: str) -> AsyncIterator[str]:
+        for key in sorted(self.files):
+            if key.startswith(prefix):
+                yield key
+
 
 class SimulatedStore:
     url = "simulated"

@@ -47,7 +47,7 @@ class TransactionalProducer(Client):
     ) -> None:
         super().__init__(cluster, next(history.client_numbers))
         self.instance = history.new_instance(transactional_id)
-        self.requests = Requests(transactional_id, raises_epochs)
+        self.requests = Requests(transactional_id, raises_epochs, key_for=cluster.key_for)
         self.mishaps = 0.0
         """The share of answers that are lost, and of requests that are copied."""
         self.has_strays = False

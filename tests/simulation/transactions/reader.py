@@ -1,6 +1,7 @@
 """A consumer of committed records and of groups' offsets. It drops aborted records as Kafka's clients do."""
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -18,7 +19,7 @@ from wire.markers import read_marker
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
-from wire.record_batch import iterate_batches
+from wire.record_batch import RecordBatch, iterate_batches
 
 READ_COMMITTED: Final = 1
 OFFSET_FETCH_VERSION: Final = 7
@@ -97,13 +98,19 @@ class CommittedReader(Consumer):
         return next_offset
 
     def _deliver(self, key: Key, data: Any) -> None:
-        ahead = sorted((one.first_offset, one.producer_id) for one in data.aborted_transactions or ())
-        aborting = set()
-        for batch in iterate_batches(data.records or b""):
-            while ahead and ahead[0][0] <= batch.last_offset:
-                aborting.add(ahead.pop(0)[1])
-            if (marker := read_marker(batch)) is None:
-                for value in values_of(batch):
-                    self._history.on_record(key, value, is_visible=batch.producer_id not in aborting)
-            elif not marker.commits:
-                aborting.discard(batch.producer_id)
+        for batch, is_visible in batches_with_outcomes(data):
+            for value in values_of(batch):
+                self._history.on_record(key, value, is_visible=is_visible)
+
+
+def batches_with_outcomes(data: Any) -> Iterator[tuple[RecordBatch, bool]]:
+    """The batches of a fetch with `read_committed`, without markers, and whether a client delivers each."""
+    ahead = sorted((one.first_offset, one.producer_id) for one in data.aborted_transactions or ())
+    aborting = set()
+    for batch in iterate_batches(data.records or b""):
+        while ahead and ahead[0][0] <= batch.last_offset:
+            aborting.add(ahead.pop(0)[1])
+        if not batch.is_control:
+            yield batch, not (batch.is_transactional and batch.producer_id in aborting)
+        elif (marker := read_marker(batch)) is not None and not marker.commits:
+            aborting.discard(batch.producer_id)

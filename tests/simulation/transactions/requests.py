@@ -43,6 +43,7 @@ class Requests(NamedTuple):
     transactional_id: str
     raises_epochs: bool
     producer: Producer = NO_PRODUCER
+    key_for: Callable[[int], bytes | None] = lambda _value: None
 
     def init(self, timeout_ms: int) -> Request:
         message = InitProducerIdRequest(self.transactional_id, timeout_ms, *self.producer)
@@ -73,7 +74,7 @@ class Requests(NamedTuple):
     def produce(self, target: TransactionPartition, sequence: int, values: Sequence[int]) -> Request:
         """The versions of the old way have no topic ids."""
         batch = build_batch(
-            [(None, str(value).encode(), (), MACHINE_EPOCH_MS) for value in values],
+            [(self.key_for(value), str(value).encode(), (), MACHINE_EPOCH_MS) for value in values],
             producer_id=self.producer.producer_id,
             producer_epoch=self.producer.epoch,
             base_sequence=sequence,

@@ -1,0 +1,115 @@
+"""All applications of a run, which work on the same two topics and know nothing of what the operator does."""
+
+import asyncio
+from collections import Counter
+from typing import Final
+
+from broker.groups.host import OFFSETS_TOPIC
+from broker.transactions.host import TRANSACTIONS_TOPIC
+from tests.simulation.clients import Client
+from tests.simulation.everything.cluster import WholeCluster
+from tests.simulation.everything.readers import ClassicReader, ConsumerReader, GroupReader, Historian, Jobs
+from tests.simulation.operator.clients import IdempotentProducer
+from tests.simulation.queues.workers import HttpWorker, Member
+from tests.simulation.transactions.application import Application
+from tests.simulation.transactions.history import Attempt
+from tests.simulation.transactions.producer import TransactionalProducer
+from tests.simulation.transactions.topics import data_partitions, key_of
+from tests.simulation.watch import Key
+from wire.errors import RefusedError
+from wire.messages import ApiKey
+from wire.messages.find_coordinator import GROUP, TRANSACTION, FindCoordinatorRequest
+
+PRODUCERS: Final = 2
+GROUPS: Final = (ConsumerReader, ClassicReader)
+REST_S: Final = 0.4
+PAUSES_S: Final = (0.0, 0.5, 1.5)
+"""Within a transaction, and between two."""
+
+
+class Unhurried(Client):
+    """Every request costs processor time, and the steps of the operator need many seconds with few requests."""
+
+    async def rest(self, seconds: float = 0.0) -> None:
+        await asyncio.sleep(self.rng.uniform(0.5, 1.5) * REST_S)  # sleeps: virtual time
+
+
+class KafkaWorker(Unhurried, Member):
+    pass
+
+
+class RouteWorker(Unhurried, HttpWorker):
+    pass
+
+
+class Producer(Unhurried, IdempotentProducer):
+    def _targets(self) -> list[Key]:
+        return [key_of(partition) for partition in data_partitions(self.cluster)]
+
+
+class Pipeline(Application):
+    """Transactions whose producer is started again whenever it gives up, as a supervisor would do."""
+
+    async def _work(self, producer: TransactionalProducer) -> None:
+        try:
+            await super()._work(producer)
+        except RefusedError:
+            await asyncio.sleep(max(PAUSES_S))  # sleeps: virtual time
+            if producer is self._current:
+                self.start(producer.instance.transactional_id)
+
+    async def _transact(self, producer: TransactionalProducer, partitions: list) -> bool:
+        return bool(partitions) and await super()._transact(producer, partitions)
+
+    def _look_at_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
+        """Without effect: the offsets of transactions are judged in runs of their own."""
+
+    async def _pause(self) -> None:
+        await asyncio.sleep(self._rng.choice(PAUSES_S))  # sleeps: virtual time
+
+
+class Clients:
+    def __init__(self, cluster: WholeCluster) -> None:
+        ledger = cluster.ledger
+        self.outcomes = Counter[str]()
+        self.members: list[GroupReader] = []
+        self._cluster = cluster
+        self._numbers = ledger.history.client_numbers
+        values, jobs = ledger.new_values(), Jobs(ledger)
+        self.producers = [Producer(cluster, next(self._numbers), values) for _ in range(PRODUCERS)]
+        self.prober = Producer(cluster, next(self._numbers), values)
+        self.workers = [kind(cluster, next(self._numbers), jobs) for kind in (KafkaWorker, RouteWorker)]
+        self.historian = Historian(cluster, next(self._numbers))
+        self._browser = Historian(cluster, next(self._numbers))
+        self._pipeline = Pipeline(cluster, ledger.history, cluster.seed // 4, self.outcomes)
+
+    async def start(self) -> None:
+        """The first requests for coordinators create their topics."""
+        for key_type, name in ((GROUP, OFFSETS_TOPIC), (TRANSACTION, TRANSACTIONS_TOPIC)):
+            self.prober.run(
+                self.prober.ask(1, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest("any", key_type)), name
+            )
+            await self._cluster.until(lambda name=name: self._cluster.watch.image.topic(name), f"{name} created", 15)
+        for producer in self.producers:
+            producer.outcomes = self.outcomes
+            producer.run(producer.send(), "producer")
+        for worker in self.workers:
+            worker.run(worker.work(), "worker")
+        self._browser.run(self._browser.browse(), "historian")
+        self._pipeline.start()
+        self.start_groups()
+
+    def stop(self) -> None:
+        self._cluster.sends_are_over = self._pipeline.is_calm = True
+        self.stop_groups()
+
+    def start_groups(self) -> None:
+        if not self.members:
+            self.members = [kind(self._cluster, next(self._numbers)) for kind in GROUPS]
+            for member in self.members:
+                member.start()
+
+    def stop_groups(self) -> None:
+        for member in self.members:
+            member.stop(leaves=True)
+        self.members = []

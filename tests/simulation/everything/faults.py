@@ -1,0 +1,39 @@
+"""The faults of machines, the network and the stores, which strike while the operator follows a recipe."""
+
+from typing import Any, Final
+
+from tests.simulation.everything.cluster import WholeCluster
+from tests.simulation.tiering.faults import TieredNemesis
+
+FAULTS: Final = (
+    "kill", "kill leader", "reboot", "power cut", "death in a write", "pause", "cut link", "isolate",
+    "reset connections", "slow disk", "store down", "slow store", "store without answers",
+)  # fmt: skip
+FAULTS_S: Final = 6.0
+"""No fault begins later, so that a command which waits for the cluster comes to an end."""
+
+
+class MachineFaults(TieredNemesis):
+    """Destroys no disk: only the operator's steps lose records here, so the ledger knows when that may happen."""
+
+    cluster: WholeCluster
+
+    def __init__(self, cluster: WholeCluster, **how: Any) -> None:
+        super().__init__(cluster, **how)
+        self._faults = {kind: self._faults[kind] for kind in FAULTS}
+        self.log = cluster.log
+        self._deadline_s = 0.0
+
+    def begin(self) -> None:
+        self._deadline_s = self.cluster.loop.time() + FAULTS_S
+        super().begin()
+
+    def _strike(self) -> None:
+        if self.cluster.loop.time() < self._deadline_s:
+            super()._strike()
+
+    def allows(self, name: str, kind: str) -> bool:
+        """Note a step of the operator, unless the run leaves it out (`--without`)."""
+        if name not in self._without:
+            self.note(name, kind, "")
+        return name not in self._without
