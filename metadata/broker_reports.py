@@ -102,7 +102,9 @@ class QueueTrouble(Struct, frozen=True):
     copy_failure: bounds.MessageField = ""
     """Why its dead letters wait."""
     expired_count: bounds.BytesField = 0
-    """How many of its jobs have left the log unfinished."""
+    """At most so many of its jobs have left the log unfinished."""
+    expired_count_min: bounds.BytesField | UnsetType = UNSET
+    """And at least so many. Left out before metadata version 5."""
 
 
 QUEUES_NAMED_MAX: Final = 20

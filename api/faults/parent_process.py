@@ -50,6 +50,7 @@ class ParentProcess:
         self._orders: dict[str, Callable[..., Awaitable[None]]] = {
             "wait": self._wait,
             "fail": self._fail,
+            "set_clock": self._set_clock,
             "move_time": self._move_time,
         }
 
@@ -98,6 +99,13 @@ class ParentProcess:
     async def _fail(self, pipe: int, *, api: str, error: str) -> None:
         self.failing.add(api, error, pipe)
 
-    async def _move_time(self, *, ahead_ms: int) -> None:
+    async def _set_clock(self, *, ahead_ms: int) -> None:
+        """Give a node that starts the time of the others, before it compares stored due times with its clock."""
         self._clock.ahead_ms = ahead_ms
+
+    async def _move_time(self, *, ahead_ms: int) -> None:
+        skipped_ms, self._clock.ahead_ms = ahead_ms - self._clock.ahead_ms, ahead_ms
+        # The monotonic clock stays, or all sessions would end. So the queues, which count by it, are told.
+        if (queues := self._node.shares.running_leader) is not None and skipped_ms > 0:
+            queues.skip_time(skipped_ms)
         self._node.apply_retention()

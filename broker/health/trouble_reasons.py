@@ -87,8 +87,9 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
 def expiry_notices(troubles: ClusterTroubles) -> list[str]:
     """One notice for each share group that has lost jobs within the last hour (Q2)."""
     return [
-        f"share group {one.group_id!r} has lost {one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of "
-        f"{one.partition}: retention or a trim has deleted them unfinished; add workers, or keep records longer"
+        f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
+        f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: retention, a trim or "
+        "compaction has removed them unfinished; add workers, or keep records longer"
         for one in troubles.queues or ()
         if one.expired_count
     ]

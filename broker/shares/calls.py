@@ -72,6 +72,8 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """The timestamp of the first unfinished record."""
     copy_failure: str | None
     http_use: HttpUse
+    expired_count_min: int = 0
+    """A leader of release 0.2.0 does not send it."""
 
 
 class InspectedShare(NamedTuple):
@@ -102,9 +104,10 @@ class DropShares(BrokerCall[None], frozen=True):
 # ---- over the record link, to leaders
 
 
-class AwaitJobs(BrokerCall[bool], frozen=True, array_like=True):
+class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
     """Answered with True when a partition may have records to acquire or has another leader; False at the timeout.
 
+    From metadata version 5 on, the answer is the number of partitions with records if there are any at once.
     GROUP_ID_NOT_FOUND: `EnlistWorkers` must come first; the repeated call has the presets of its answer.
     """
 

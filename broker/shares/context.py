@@ -4,6 +4,7 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.node_context import NodeContext
+from metadata.image import SAFEGUARDS_METADATA_VERSION
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -15,6 +16,11 @@ class ShareContext:
         self.groups = groups
         self.calls = calls
         self.tasks = node.tasks.child()
+
+    @property
+    def has_version_5(self) -> bool:
+        """Whether all nodes know the fields that metadata version 5 adds to states, calls and reports."""
+        return self.node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
 
     async def ask_coordinator(self, group_id: str, call: BrokerCall[Answer]) -> Answer:
         """Return the answer of the group's coordinator; raises RefusedError or OutcomeUnknownError."""

@@ -11,13 +11,14 @@ from broker.replication.replica import Replica
 from broker.shares.budget import Budget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_log import JobLog
-from broker.shares.partition import Lock, SharePartition, Span
+from broker.shares.partition import JobCount, Lock, SharePartition, Span
 from logstore.log_answers import ALL_OFFSETS, DamagedRangeError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Buffer
 
 READS_MAX: Final = 8
 """How often one step reads from the disk, since it may find nothing but aborted records."""
+NO_JOBS: Final = JobCount(0, 0)
 
 
 class Acquired(NamedTuple):
@@ -109,8 +110,28 @@ class JobFinder:
     def count_lost(self, wall_ms: int) -> None:
         """Finish the unfinished offsets that retention has deleted."""
         core, earliest = self.core, self._replica.earliest_offset
-        if core.start_offset < earliest and core.lose(core.start_offset, earliest, wall_ms):
-            self.has_changed = True
+        if core.start_offset < earliest:
+            self._lose(core.start_offset, earliest, wall_ms)
+
+    def _lose(self, first: int, end: int, wall_ms: int) -> None:
+        """Finish offsets that can't be read any more."""
+        new_jobs = self.log.census.count(self.core.next_offset, end)
+        self.has_changed |= self.core.pass_over(first, end, new_jobs, wall_ms)
+
+    def _compacted_jobs(self, gap_end: int) -> JobCount:
+        """The jobs that compaction has removed before their first delivery, in a gap that ends at `gap_end`."""
+        log, census, first = self._replica.log, self.log.census, self.core.next_offset
+        if first >= gap_end or not log.may_have_holes or log.config.mirror_source:  # a mirror copies holes too
+            return NO_JOBS
+        # A hole among the offsets that are older than the group was its job only if the census has seen a record there.
+        whole_from = min(max(first, self.core.whole_from_offset), gap_end)
+        older_count, hole_count = census.count(first, whole_from).at_least, gap_end - whole_from
+        later = JobCount(hole_count, hole_count)
+        if hole_count and log.producers.has_transactions:
+            # Compaction removes aborted records and markers too, and a hole does not show what it was.
+            hole_count -= self.log.hidden_count(whole_from, gap_end)
+            later = JobCount(*(min(bound, hole_count) for bound in census.count(whole_from, gap_end)))
+        return JobCount(older_count + later.at_least, older_count + later.at_most)
 
     def find(self, first: int, end: int, wall_ms: int) -> Found | None:
         """The records from exactly `first` on, up to `end`; the offsets have no lock.
@@ -122,7 +143,7 @@ class JobFinder:
         try:
             batch = self.log.batch_from(first, ALL_OFFSETS if is_new else end - first)
         except DamagedRangeError as damaged:
-            self.has_changed |= core.lose(first, damaged.next_offset, wall_ms)
+            self._lose(first, damaged.next_offset, wall_ms)
             return None
         except RefusedError as refused:
             self.failure = refused
@@ -142,12 +163,12 @@ class JobFinder:
         if gap_end <= first:
             self.failure = RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {first} can't be read yet")
             return None
-        core.pass_over(first, gap_end)
+        core.pass_over(first, gap_end, self._compacted_jobs(gap_end), wall_ms)
         self.has_changed = True
         return None
 
     def drop(self, first: int, end: int, unreadable: RefusedError) -> None:
-        """Finish records that no client can read, since their producer has built them wrongly."""
+        """Finish records that this node can't read, since they are malformed or too large; health reports them."""
         logger().error("jobs dropped", log=self._replica.name, offset=first, end_offset=end, reason=unreadable.message)
         self.core.drop(first, end)
         self.has_changed = True

@@ -4,13 +4,16 @@ Workers take a few records at a time, so a batch that is kept is read and decomp
 with `committed_only` so are the records of open and aborted transactions (Q4).
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
+from operator import itemgetter
 from typing import Final
 
 from broker.replication.fetched import Fetched, visible_batches
 from broker.replication.replica import Replica
 from broker.shares.job_batch import JobBatch
+from broker.shares.job_census import JobCensus
 from logstore.log_answers import ALL_OFFSETS
+from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 128 * 1024
 KEPT_READS: Final = 4
@@ -24,13 +27,16 @@ BATCH_BYTES: Final = 400
 class _Read:
     """The batches of the offsets from `first` to below `end`."""
 
-    __slots__ = ("batches", "end", "ends", "first")
+    __slots__ = ("batches", "data", "end", "ends", "first", "hidden")
 
     def __init__(self, first: int, fetched: Fetched) -> None:
         self.first = first
         self.end = fetched.slice.next_offset
+        self.data = fetched.slice.data
         self.batches = [JobBatch(header) for header in visible_batches(fetched)]
         self.ends = [batch.end for batch in self.batches]
+        self.hidden: list[tuple[int, int]] | None = None
+        """First offset and end of the other batches of `data`, once `hidden_count` has needed them."""
 
 
 class KeptReads:
@@ -55,6 +61,7 @@ class JobLog:
     def __init__(self, replica: Replica, kept: KeptReads) -> None:
         self.read_count = 0
         """Rises with each read from the disk."""
+        self.census = JobCensus(replica, committed_only=False)
         self._replica = replica
         self._kept = kept
         self._committed_only = False
@@ -64,6 +71,7 @@ class JobLog:
     def set_isolation(self, *, committed_only: bool) -> None:
         if committed_only != self._committed_only:
             self._committed_only = committed_only
+            self.census = JobCensus(self._replica, committed_only=committed_only)
             self.forget()
 
     @property
@@ -84,6 +92,20 @@ class JobLog:
             read = self._read(offset, max_offsets)
         index = bisect_right(read.ends, offset)
         return read.batches[index] if index < len(read.batches) else read.end
+
+    def hidden_count(self, first: int, end: int) -> int:
+        """How many of these offsets belong to markers or aborted batches; `batch_from` has just found no job there."""
+        read = next((read for read in self._reads if read.first <= first < read.end), None)
+        if read is None:
+            return 0
+        if read.hidden is None:
+            visible = {batch.first for batch in read.batches}
+            batches = iterate_batches(read.data)
+            read.hidden = [
+                (batch.base_offset, batch.next_offset) for batch in batches if batch.base_offset not in visible
+            ]
+        begin, stop = bisect_right(read.hidden, first, key=itemgetter(1)), bisect_left(read.hidden, (end, 0))
+        return sum(min(end, batch_end) - max(first, batch_first) for batch_first, batch_end in read.hidden[begin:stop])
 
     def count_plain(self, size_bytes: int) -> None:
         """Count the records of a kept batch that have been decompressed."""
@@ -107,7 +129,7 @@ class JobLog:
             read.first = min(offset, read.batches[0].first)
         self._reads = [read, *(one for one in self._reads if one.end != offset)][:KEPT_READS]
         self._kept_bytes = sum(
-            BATCH_BYTES + batch.header.size_bytes + batch.plain_bytes for one in self._reads for batch in one.batches
+            len(kept.data) + sum(BATCH_BYTES + batch.plain_bytes for batch in kept.batches) for kept in self._reads
         )
         self._kept.count(self, self._kept_bytes)
         return read

@@ -31,7 +31,7 @@ from broker.shares.calls import (
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters
 from broker.shares.job_log import KeptReads
-from broker.shares.queue import Queue
+from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
 from broker.steps import Pace
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
@@ -39,6 +39,9 @@ from metadata.delta import Delta
 from wire.errors import ErrorCode, RefusedError
 
 SWEEP_S: Final = 2.0
+SWEEP_READS_MAX: Final = 4
+"""How often the census of a queue reads at a sweep, and `TRIM_READS_MAX` before a trim."""
+TRIM_READS_MAX: Final = 64
 REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
 """A queue that no worker and no coordinator has asked for so long belongs to a deleted group."""
@@ -116,10 +119,10 @@ class ShareLeader:
             raise refusal
         return queues
 
-    async def await_jobs(self, call: AwaitJobs) -> bool:
+    async def await_jobs(self, call: AwaitJobs) -> bool | int:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
-        if (has_work := any(queue.has_work() for queue in queues)) or not call.timeout_ms:
-            return has_work
+        if (ready_count := sum(queue.has_work() for queue in queues)) or not call.timeout_ms:
+            return ready_count if self._context.has_version_5 else bool(ready_count)
         waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
         timer = self._context.node.loop.call_later(call.timeout_ms / 1000, waiter.on_timeout)
         try:
@@ -134,7 +137,7 @@ class ShareLeader:
         budget.has_records = call.has_records
         taken = [
             (queue, one, queue.sequence)
-            for queue in queues
+            for queue in in_turn(queues)
             if budget.records > 0 and (one := queue.acquire(None, call.lock_ms or queue.settings.lock_ms, budget))
         ]
         try:
@@ -231,6 +234,17 @@ class ShareLeader:
             for queue in self._groups[group_id].queues.values():
                 queue.apply_settings()
 
+    def skip_time(self, skipped_ms: int) -> None:
+        """See `Queue.skip_time`."""
+        for group in self._groups.values():
+            for queue in group.queues.values():
+                queue.skip_time(skipped_ms)
+
+    async def before_trim(self, partition: SharedPartition) -> None:
+        """Let the partition's queues note which offsets are jobs, so that they can count those that they lose."""
+        queues = [group.queues[partition] for group in self._groups.values() if partition in group.queues]
+        await _look_ahead(queues, max(1, TRIM_READS_MAX // max(1, len(queues))), Pace())
+
     async def _sweep_regularly(self) -> None:
         while True:
             await asyncio.sleep(SWEEP_S)
@@ -251,6 +265,8 @@ class ShareLeader:
             troubles += _troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
             await pace.pause_if_due()
         self.troubles = tuple(troubles[:QUEUES_NAMED_MAX])
+        queues = [queue for group in self._groups.values() for queue in group.queues.values()]
+        await _look_ahead(queues, SWEEP_READS_MAX, pace)
 
     def close(self) -> None:
         for group in self._groups.values():
@@ -266,11 +282,24 @@ def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
         if one.copy_failure
     )
     lost = (
-        QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, expired_count=one.core.expired_count)
+        QueueTrouble(
+            one.group_id[:NAME_SHOWN_MAX],
+            one.name,
+            expired_count=one.core.expired_count,
+            expired_count_min=one.expired_count_min,
+        )
         for one in queues
         if one.core.expired_count and abs(wall_ms - one.core.expired_at_ms) < EXPIRY_SHOWN_MS
     )
     return [trouble for trouble in (next(waiting, None), next(lost, None)) if trouble is not None]
+
+
+async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:
+    for queue in queues:
+        for _ in range(reads_max):
+            await pace.pause_if_due()
+            if not queue.look_ahead():
+                break
 
 
 async def _wait_until_open(queues: list[Queue]) -> None:

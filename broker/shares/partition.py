@@ -1,7 +1,8 @@
 """The records of one partition in one share group, as a pure core: which are given out, to whom, and until when.
 
 It knows offsets only, and keeps the unfinished ones as runs of equal records. Its driver (`queue.py`) says which
-offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20). Invariants:
+offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20); only the stored form
+has wall times. Invariants:
 - Q1: a record that is accepted or rejected is never available again;
 - Q2: a record ends by an accept, or is counted as dead, dropped or expired;
 - Q3: a record has at most one lock, and only that lock changes it;
@@ -9,7 +10,7 @@ offsets have records. Time is an argument, in milliseconds of a monotonic clock 
 """
 
 import math
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -52,6 +53,13 @@ class Span(NamedTuple):
     delivery_count: int
 
 
+class JobCount(NamedTuple):
+    """The bounds of a number of jobs. They differ if some offsets may have been markers or aborted records."""
+
+    at_least: int
+    at_most: int
+
+
 class Run:
     """Unfinished records with consecutive offsets and the same state."""
 
@@ -72,8 +80,8 @@ class Run:
 class SharePartition:
     """The state that one leader has opened."""
 
-    def __init__(self, stored: ShareState, limits: Limits, now_ms: float) -> None:
-        """Stored locks and delays begin again at `now_ms`."""
+    def __init__(self, stored: ShareState, limits: Limits, now_ms: float, wall_ms: int = 0) -> None:
+        """Stored locks begin again at `now_ms`, and delays go on. `wall_ms` is the same moment on the wall clock."""
         self.limits = limits
         self.epoch = stored.epoch
         self.reset_epoch = stored.reset_epoch
@@ -82,6 +90,8 @@ class SharePartition:
         self.dropped_count = stored.dropped_count
         self.expired_count = stored.expired_count
         self.expired_at_ms = stored.expired_at_ms
+        self.expired_count_min = stored.expired_count_min
+        self.whole_from_offset = stored.whole_from_offset
         self.unfinished_count = 0
         self.counts = [0] * len(RecordState)
         """The unfinished records by state."""
@@ -90,11 +100,13 @@ class SharePartition:
         self._stored = stored
         self._runs: list[Run] = []
         self._firsts: list[int] = []
+        self._available_from = 0
+        """No available run begins below this offset, so the search for one need not pass the same runs again."""
         self._lock_number = 0
         for one in stored.ranges:
             run = self._add(one.first_offset, one.first_offset + one.count, one.delivery_count)
             state = RecordState(one.state)
-            self._set(run, state, now_ms + one.wait_ms if state in (ACQUIRED, DELAYED) else NEVER_MS)
+            self._set(run, state, now_ms + one.rest_ms(wall_ms) if state in (ACQUIRED, DELAYED) else NEVER_MS)
             if state is ACQUIRED:
                 run.lock, run.is_stored = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms), True
 
@@ -112,9 +124,11 @@ class SharePartition:
     def next_span(self) -> Span | None:
         """The lowest offsets that may be acquired, whether or not the log has them; None at the limit of locks."""
         if self.counts[AVAILABLE]:
-            for run in self._runs:
-                if run.state is AVAILABLE:
-                    return Span(run.first, run.end, run.delivery_count)
+            index = bisect_left(self._firsts, self._available_from)
+            while (run := self._runs[index]).state is not AVAILABLE:
+                index += 1
+            self._available_from = run.first
+            return Span(run.first, run.end, run.delivery_count)
         free = self.limits.unfinished_max - self.unfinished_count
         return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
 
@@ -149,24 +163,23 @@ class SharePartition:
                 run.delivery_count -= 1
                 self._set(run, AVAILABLE, NEVER_MS)
 
-    def pass_over(self, first: int, end: int) -> None:
-        """Finish offsets without a record for workers: markers, aborted records, and those that compaction removed.
+    def pass_over(self, first: int, end: int, new_jobs: JobCount, wall_ms: int) -> bool:
+        """Finish offsets at which the log has no record for workers; returns whether any of them was unfinished.
 
+        Those that were given out before are counted as expired, and so are `new_jobs` of those from `next_offset` on.
         `first` is at most `next_offset`. Locks stay, since their workers have the records.
         """
-        self._finish_unlocked(first, end)
+        new_count = max(0, end - self.next_offset)
+        known_count = self._finish_unlocked(first, end) - new_count
+        if known_count or new_jobs.at_most:
+            self.expired_count += known_count + new_jobs.at_most
+            self.expired_count_min += known_count + new_jobs.at_least
+            self.expired_at_ms = wall_ms
+        return known_count + new_count > 0
 
     def drop(self, first: int, end: int) -> None:
         """As `pass_over`, for records that can't be read."""
         self.dropped_count += self._finish_unlocked(first, end)
-
-    def lose(self, first: int, end: int, wall_ms: int) -> bool:
-        """As `pass_over`, for offsets that have left the log; returns whether any of them was unfinished."""
-        count = self._finish_unlocked(first, end)
-        if count:
-            self.expired_count += count
-            self.expired_at_ms = wall_ms
-        return count > 0
 
     def truncate(self, end: int) -> None:
         """Forget all offsets from `end` on, which the log gives to other records."""
@@ -234,6 +247,12 @@ class SharePartition:
             if (lock := run.lock) is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
                 self.give_back(run.first, run.end, lock)
 
+    def set_lock_duration(self, member_id: str, span: tuple[int, int], duration_ms: int) -> None:
+        """Let the member's locks on these offsets last so long from their next renewal."""
+        for run in self._cut(*span):
+            if run.lock is not None and run.lock.member_id == member_id and run.lock.duration_ms != duration_ms:
+                run.lock = run.lock._replace(duration_ms=duration_ms)
+
     def release_all(self, member_id: str, now_ms: float) -> bool:
         """Release the member's records without a delay; returns whether it had any."""
         runs = [run for run in self._runs if run.lock is not None and run.lock.member_id == member_id]
@@ -292,6 +311,11 @@ class SharePartition:
         self._release(unlocked, now_ms, 0)
         return has_ended
 
+    def skip_time(self, skipped_ms: int) -> None:
+        """Let all locks and delays end so much earlier."""
+        for run in self._runs:
+            self._set_due(run, run.due_ms - skipped_ms)
+
     def http_locks_end_ms(self, now_ms: float) -> float:
         """When the last lock of an HTTP worker ends, unless it is renewed; `now_ms` if there is none."""
         end_ms = now_ms
@@ -313,8 +337,11 @@ class SharePartition:
 
     # ---- the stored form
 
-    def stored(self, now_ms: float, *, sequence: int, log_epoch: int) -> ShareState:
-        """The state for the next leader. A delivery whose lock ends with this leader does not count there."""
+    def stored(self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int | None = None) -> ShareState:
+        """The state for the next leader. A delivery whose lock ends with this leader does not count there.
+
+        `wall_ms` is None before metadata version 5. The state then has none of the fields of that version.
+        """
         ranges: list[StoredRange] = []
         for run in self._runs:
             first, count, state = run.first, run.delivery_count, run.state
@@ -334,7 +361,8 @@ class SharePartition:
                 is_alike = last.delivery_count == count and last.state == state and last.wait_ms == wait_ms
                 if is_alike and last.first_offset + last.count == first:
                     first = ranges.pop().first_offset
-            ranges.append(StoredRange(first, run.end - first, count, state.value, wait_ms))
+            due_at_ms = wall_ms + wait_ms if wait_ms and wall_ms is not None else 0
+            ranges.append(StoredRange(first, run.end - first, count, state.value, wait_ms, due_at_ms=due_at_ms))
         return structs.replace(
             self._stored,
             sequence=sequence,
@@ -345,6 +373,8 @@ class SharePartition:
             dropped_count=self.dropped_count,
             expired_count=self.expired_count,
             expired_at_ms=self.expired_at_ms,
+            expired_count_min=0 if wall_ms is None else self.expired_count_min,
+            whole_from_offset=-1 if wall_ms is None else self.whole_from_offset,
         )
 
     # ---- runs
@@ -354,6 +384,8 @@ class SharePartition:
         run = Run(first, end, delivery_count)
         self._runs.append(run)
         self._firsts.append(first)
+        if first < self._available_from:  # noqa: PLR1730 - faster than `min`
+            self._available_from = first
         self.counts[AVAILABLE] += end - first
         self.unfinished_count += end - first
         return run
@@ -363,6 +395,8 @@ class SharePartition:
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
         run.state, run.lock, run.is_stored = state, None, False
+        if state is AVAILABLE and run.first < self._available_from:
+            self._available_from = run.first
         self._set_due(run, due_ms)
 
     def _set_due(self, run: Run, due_ms: float) -> None:

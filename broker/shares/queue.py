@@ -9,7 +9,10 @@ Invariants:
 """
 
 import asyncio
+import itertools
 from typing import Final, Protocol
+
+from msgspec import UNSET, UnsetType
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
@@ -36,6 +39,7 @@ COPY_PAUSE_S: Final = 1.0
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
 """Of one batch of dead letters, unless its first record is larger."""
+_turns: Final = itertools.count(1)
 
 
 class Waiter(Protocol):
@@ -61,6 +65,8 @@ class Queue:
         """Why it is closed."""
         self.sequence = 0
         """The number of the last change."""
+        self.turn = 0
+        """Rises above that of all other queues when this one gives out records; see `in_turn`."""
         self.waiters: dict[Waiter, None] = {}
         """In the order of their arrival. A waiter removes itself."""
         self.used_ms = context.node.clock.monotonic_ms()
@@ -111,7 +117,7 @@ class Queue:
         """Raises RefusedError if this replica does not lead."""
         replica = self.replica
         self.apply_settings()
-        core = SharePartition(state, self._limits(), self._clock.monotonic_ms())
+        core = SharePartition(state, self._limits(), self._clock.monotonic_ms(), self._clock.wall_ms())
         if start_offset is not None:
             core.next_offset = start_offset
         # After an unclean election or a recovery the log may have other records where the last leader had its own.
@@ -119,11 +125,14 @@ class Queue:
         core.truncate(replica.log.log_end_offset if end_offset < 0 else end_offset)
         if not state.sequence:  # where the group begins, no record has expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
+        if core.whole_from_offset < 0:
+            core.whole_from_offset = replica.log.log_end_offset
         self.core, self._finder = core, JobFinder(core, replica, self._log)
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
         if state.log_epoch < 0 or core.next_offset != state.next_offset:
             self.changed()
+        self.look_ahead()
         self._on_progress()
         self._copy_dead_letters()
 
@@ -204,7 +213,8 @@ class Queue:
 
     def to_save(self) -> SavedShare:
         now_ms = self._clock.monotonic_ms()
-        state = self.core.stored(now_ms, sequence=self.sequence, log_epoch=self.leader_epoch)
+        wall_ms = self._clock.wall_ms() if self._context.has_version_5 else None
+        state = self.core.stored(now_ms, sequence=self.sequence, log_epoch=self.leader_epoch, wall_ms=wall_ms)
         return SavedShare(self.partition, state, self._http_use(now_ms))
 
     def on_saved(self, sequence: int) -> None:
@@ -237,6 +247,8 @@ class Queue:
         if not self.has_work():
             return None
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
+        if acquired is not None:
+            self.turn = next(_turns)
         if self._finder.failure is not None:
             self._is_paused = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
@@ -272,6 +284,17 @@ class Queue:
         if self.core.expire(now_ms):
             self.changed()
         return now_ms
+
+    def skip_time(self, skipped_ms: int) -> None:
+        """Let locks and delays behave as if so much time had passed. Only tests that move the clock call this."""
+        if self.is_open:
+            self.core.skip_time(skipped_ms)
+            self.end_due_locks()
+            self._arm()
+
+    def look_ahead(self) -> bool:
+        """Let the census of jobs read once; returns whether another call would get further."""
+        return self.is_open and self.leads and self._log.census.look_ahead(self.core.next_offset)
 
     # ---- waiting
 
@@ -419,8 +442,25 @@ class Queue:
             oldest_ms=oldest_ms,
             copy_failure=self.copy_failure,
             http_use=self._http_use(self._clock.monotonic_ms()),
+            expired_count_min=core.expired_count_min,
         )
+
+    @property
+    def expired_count_min(self) -> int | UnsetType:
+        """For health, which may be told only from metadata version 5 on."""
+        return self.core.expired_count_min if self._context.has_version_5 else UNSET
 
     def _http_use(self, now_ms: float) -> HttpUse:
         idle_ms = None if self.http_used_ms is None else int(now_ms - self.http_used_ms)
         return HttpUse(idle_ms, int(self.core.http_locks_end_ms(now_ms) - now_ms))
+
+
+def in_turn(queues: list[Queue]) -> list[Queue]:
+    """The queues that have work, beginning with the one that has waited longest since it gave out records.
+
+    A rotation over all partitions would not be fair: the empty ones would pass their turns to the same neighbour.
+    """
+    ready = [queue for queue in queues if queue.has_work()]
+    if len(ready) > 1:
+        ready.sort(key=lambda queue: queue.turn)
+    return ready

@@ -1,9 +1,11 @@
 """Share groups on one broker. Its two parts are imported and started by their first use."""
 
 from typing import TYPE_CHECKING
+from uuid import UUID
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.groups.host import GroupHost
+from broker.groups.share.state import SharedPartition
 from broker.node_context import NodeContext
 from broker.shares import calls
 from broker.shares.context import ShareContext
@@ -61,6 +63,11 @@ class Shares:
     @property
     def troubles(self) -> tuple[QueueTrouble, ...]:
         return () if self.running_leader is None else self.running_leader.troubles
+
+    async def before_trim(self, topic_id: UUID, partition: int) -> None:
+        """See `ShareLeader.before_trim`."""
+        if self.running_leader is not None:
+            await self.running_leader.before_trim(SharedPartition(topic_id, partition))
 
     def on_image_change(self, _: Image, delta: Delta) -> None:
         if self.running_leader is not None:

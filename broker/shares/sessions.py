@@ -26,7 +26,7 @@ class SessionFetch(Protocol):
 
 
 class ShareSession:
-    __slots__ = ("connection", "epoch", "fetches", "group_id", "locked", "member_id", "partitions", "turn")
+    __slots__ = ("connection", "epoch", "fetches", "group_id", "locked", "member_id", "partitions")
 
     def __init__(self, group_id: str, member_id: str, connection: object) -> None:
         self.group_id = group_id
@@ -39,8 +39,6 @@ class ShareSession:
         """The queues from which the member has acquired."""
         self.fetches: dict[SessionFetch, None] = {}
         """Those that are not answered yet."""
-        self.turn = 0
-        """Rises with each fetch, so that every partition is the first one in turn."""
 
 
 class ShareSessions:

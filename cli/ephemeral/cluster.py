@@ -194,9 +194,11 @@ class EphemeralCluster:
     def _run(self, members: Iterable[Member]) -> None:
         """Start those that are down, and wait until these members and all other running ones are in service."""
         members = list(members)
-        for member in members:
-            if member.pid is None:
-                member.start(self._sockets())
+        stopped = [member for member in members if member.pid is None]
+        for member in stopped:
+            member.start(self._sockets())
+        if self._ahead_ms:
+            self._ask(stopped, {"do": "set_clock", "ahead_ms": self._ahead_ms})
         self._ask(members, {"do": "wait", "brokers": [member.node_id for member in members]})
         self._catch_up(members)
         if self._ahead_ms:

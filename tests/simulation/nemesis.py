@@ -417,6 +417,7 @@ class Nemesis:
     def _jump_clock(self) -> str:
         machine = self.cluster.machines[self.rng.choice(self.cluster.node_ids)]
         machine.clock.wall_error_ms = self.rng.choice([0, -3_600_000, 3_600_000])
+        self.cluster.watch.has_clock_jumped |= machine.clock.wall_error_ms != 0
         return f"node {machine.address} by {machine.clock.wall_error_ms} ms"
 
     # ---- the cluster

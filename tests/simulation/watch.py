@@ -46,6 +46,7 @@ class Watch:
         self.sent_by_name: set[int] = set()
         """Values in requests without a topic id: they may reach any topic that has the name."""
         self.only_clocks_jump = False
+        self.has_clock_jumped = False
         self.unreadable: set[int] = set()
         """Nodes with a failed or scheduled read error of the disk."""
         self.failing_syncs: set[int] = set()

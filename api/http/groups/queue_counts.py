@@ -35,7 +35,9 @@ class QueueCounts(Answer):
     dropped_count: int
     """Given up without a copy."""
     expired_count: int
-    """Deleted from the topic before they were finished."""
+    """Removed from the topic before they were finished, by retention, a trim or compaction: at most so many."""
+    expired_count_min: int
+    """At least so many. It is lower if some of the removed offsets may have been markers or aborted records."""
 
 
 async def visible_views(context: Context, group_id: str) -> list[PartitionView]:
@@ -64,4 +66,5 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
         dead_count=sum(one.dead_count for one in ended),
         dropped_count=sum(one.dropped_count for one in ended),
         expired_count=sum(one.expired_count for one in ended),
+        expired_count_min=sum(view.expired_count_min for view in ended),
     )

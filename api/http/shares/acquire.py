@@ -7,6 +7,7 @@ get any more, because it has disconnected, are given back and are no deliveries.
 
 import asyncio
 import itertools
+from bisect import bisect_right
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Final
@@ -52,6 +53,8 @@ MISSING_WAIT_S: Final = 0.5
 GRACE_S: Final = 1.0
 ENLISTING_S: Final = 10.0
 """Time for the first acquire of a cluster, which creates the offsets topic."""
+GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
+"""The fractions of its multiples cover 0 to 1 evenly, also for a worker that sends every second or third request."""
 _turns: Final = itertools.count()
 
 Failure = RefusedError | OutcomeUnknownError
@@ -105,6 +108,14 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
     return json_reply(AcquiredRecords(records, lock_ms, acquisition.last_delivery_waits))
 
 
+def _leaders_in_turn(ready_counts: Mapping[int, int], turn: float) -> list[int]:
+    """Order the leaders so that each comes first in proportion to its partitions with records."""
+    leaders = sorted(ready_counts)
+    ends = list(itertools.accumulate(ready_counts[broker_id] for broker_id in leaders))
+    first = bisect_right(ends, turn * sum(ready_counts.values()))
+    return leaders[first:] + leaders[:first]
+
+
 class _Acquisition:
     """One request."""
 
@@ -122,6 +133,8 @@ class _Acquisition:
         self._give_up_s = max(self._deadline_s, self._loop.time() + self._context.settings.leader_wait_s)
         self._presets: Presets | None = None
         self._probe_s = PROBE_S
+        self._turn = 0.0
+        """From 0 to 1: which of the partitions comes first in this round."""
         self._holders: list[int] = []
         """The leader of each of `jobs`."""
         self._failures: dict[int, Failure] = {}
@@ -188,7 +201,8 @@ class _Acquisition:
         """The partitions by leader, beginning with another one each time, and whether all have a leader."""
         image, by_leader, is_complete = self._node.image, dict[int, list[SharedPartition]](), True
         partitions = [(topic, index) for topic in self.topics for index in range(len(topic.partitions))]
-        turn = next(_turns) * 2_654_435_761 // 65_536 % len(partitions)  # scattered, so that no worker falls in step
+        self._turn = next(_turns) * GOLDEN_RATIO % 1
+        turn = int(self._turn * len(partitions))  # a leader of release 0.2.0 takes the partitions in this order
         for topic, index in partitions[turn:] + partitions[:turn]:
             if (leader := self._node.presumed_leader(image, topic, index)) is None:
                 is_complete = False
@@ -199,7 +213,7 @@ class _Acquisition:
     async def _ask(
         self, leaders: Mapping[int, list[SharedPartition]], timeout_ms: int, all_within_s: float | None
     ) -> tuple[list[int], list[int]]:
-        """Return the leaders that have records, and those that have not answered.
+        """Return the leaders that have records, in the order of their turns, and those that have not answered.
 
         It waits for all of them for `all_within_s`, or else for the first that has records or fails.
         """
@@ -212,13 +226,14 @@ class _Acquisition:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 if any(task.result() for task in done) or self._loop.time() < self._deadline_s:
                     break
-            ready = [key for key, task in tasks.items() if task.done() and task.result()]
-            return ready, [key for key, task in tasks.items() if not task.done()]
+            counts = {key: task.result() for key, task in tasks.items() if task.done() and task.result()}
+            return _leaders_in_turn(counts, self._turn), [key for key, task in tasks.items() if not task.done()]
         finally:
             for task in tasks.values():
                 task.cancel()
 
-    async def _await_jobs(self, broker_id: int, partitions: list[SharedPartition], timeout_ms: int) -> bool:
+    async def _await_jobs(self, broker_id: int, partitions: list[SharedPartition], timeout_ms: int) -> int:
+        """How many of the leader's partitions have records, as far as it says."""
         call = AwaitJobs(self.group_id, partitions, self._presets, self._wanted.max_records, timeout_ms)
         try:
             return await self._node.shares.context.ask_leader(

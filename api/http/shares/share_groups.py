@@ -61,6 +61,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     dead_count: int
     dropped_count: int
     expired_count: int
+    expired_count_min: int
     presets: dict[str, str]
     """The settings that the group got from its first acquire over HTTP; its own settings override them."""
     settings: dict[str, str]

@@ -48,6 +48,7 @@ async def post_trim(request: web.Request) -> web.Response:
     node, timeout_s = context.node, context.settings.admin_timeout_s
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:
+        await node.shares.before_trim(topic.topic_id, partition)
         log_start_offset = await delete_records(
             replica, before_offset, image=lambda: node.image, purgatory=node.purgatory, timeout_s=timeout_s
         )

@@ -45,6 +45,7 @@ async def _delete_all(caller: Caller, request: DeleteRecordsRequest) -> DeleteRe
             raise RefusedError(ErrorCode.INVALID_REQUEST, "the partition is named twice: name it once")
         replica = led_replica(caller, topic_by_name(call, deletion.topic), deletion.partition)
         purgatory = call.node.purgatory
+        await call.node.shares.before_trim(*replica.key)
         return await delete_records(
             replica,
             deletion.offset,

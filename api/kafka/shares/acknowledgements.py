@@ -114,6 +114,8 @@ def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) ->
             reason = f"the member does not hold the locks of offsets {first} to {end - 1}: they may have expired"
             raise RefusedError(ErrorCode.INVALID_RECORD_STATE, reason)
     for first, end, kind in spans:
+        if kind == Verdict.RENEW:  # the answer names the duration that the group has now
+            core.set_lock_duration(member_id, (first, end), queue.settings.lock_ms)
         core.settle(member_id, (first, end), Verdict(kind or Verdict.REJECT), now_ms)
     return Stored(queue, queue.changed())
 

@@ -39,18 +39,21 @@ def handle(caller: Caller, _: RequestHeader, request: ShareAcknowledgeRequest) -
     except RefusedError as refused:
         return ShareAcknowledgeResponse(error_code=refused.code, error_message=refused.message)
     outcomes = acknowledge(caller, session, request)
+    lock_ms = lock_ms_of(caller, session.group_id)  # what renewals have got; it may change before the answer leaves
     if request.share_session_epoch == CLOSE_EPOCH:
         caller.listener.context.share_sessions.close(session)
     if (queue := unsaved_queue(outcomes)) is None:
-        return _response(caller, request, outcomes)
+        return _response(caller, request, outcomes, lock_ms)
     future: asyncio.Future[ShareAcknowledgeResponse] = asyncio.get_running_loop().create_future()
     queue.writer.call_when_saved(
-        lambda: None if future.done() else future.set_result(_response(caller, request, outcomes))
+        lambda: None if future.done() else future.set_result(_response(caller, request, outcomes, lock_ms))
     )
     return future
 
 
-def _response(caller: Caller, request: ShareAcknowledgeRequest, outcomes: Outcomes) -> ShareAcknowledgeResponse:
+def _response(
+    caller: Caller, request: ShareAcknowledgeRequest, outcomes: Outcomes, lock_ms: int
+) -> ShareAcknowledgeResponse:
     by_topic: dict[UUID, list[PartitionData]] = {}
     leaders = []
     for topic in request.topics:
@@ -63,7 +66,7 @@ def _response(caller: Caller, request: ShareAcknowledgeRequest, outcomes: Outcom
                 leaders.append(leader := leader_for(caller, partition, error))
                 found.append(PartitionData(one.partition_index, error.code, error.message, leader))
     return ShareAcknowledgeResponse(
-        acquisition_lock_timeout_ms=lock_ms_of(caller, request.group_id or ""),
+        acquisition_lock_timeout_ms=lock_ms,
         responses=[ShareAcknowledgeTopicResponse(topic_id, found) for topic_id, found in by_topic.items()],
         node_endpoints=node_endpoints(caller.listener, leaders) if leaders else [],
     )

@@ -23,6 +23,7 @@ from broker.access.quota_usage import quota_client
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import NowOrLater
 from broker.shares.budget import Budget
+from broker.shares.queue import Queue, in_turn
 from broker.shares.sessions import CLOSE_EPOCH, ShareSession
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from broker.shares.job_finder import Acquired
-    from broker.shares.queue import Queue
 
 SESSION_PARTITIONS_MAX: Final = 10_000
 READS: Final = QuotaKey.CONSUMER_BYTE_RATE
@@ -85,6 +85,7 @@ class _ShareFetch:
         "_errors",
         "_future",
         "_is_waiting",
+        "_lock_ms",
         "_outcomes",
         "_queues",
         "_request",
@@ -100,6 +101,8 @@ class _ShareFetch:
         self._request = request
         self._session = session
         self._outcomes = acknowledge(caller, session, request)
+        self._lock_ms = lock_ms_of(caller, session.group_id)
+        """What this request has given to its locks. The setting may change before the answer leaves."""
         self._queues: list[Queue] = []
         self._errors: dict[SharedPartition, RefusedError] = {}
         self._acquired: dict[SharedPartition, tuple[Queue, Acquired, int]] = {}
@@ -137,29 +140,26 @@ class _ShareFetch:
                 self._queues.append(queue)
             except RefusedError as refused:
                 self._errors[partition] = refused
-        if self._queues:
-            session.turn = first = (session.turn + 1) % len(self._queues)
-            self._queues = self._queues[first:] + self._queues[:first]
 
     # ---- acquiring
 
     def _acquire(self) -> bool:
         """Take what is there; False if the client must not get records now."""
         budget = None
-        for queue in self._queues:
-            if queue.has_work():
-                if budget is None and (budget := self._budget()) is None:
-                    return False
-                if budget.records <= 0:
-                    break
-                if not self._may_read(queue):
-                    return False
-                if (one := queue.acquire(self._session.member_id, queue.settings.lock_ms, budget)) is not None:
-                    self._acquired[queue.partition] = queue, one, queue.sequence
-                    self._session.locked[queue.partition] = queue
+        for queue in in_turn(self._queues):
+            if budget is None and (budget := self._budget()) is None:
+                return False
+            if budget.records <= 0:
+                break
+            if not self._may_read(queue):
+                return False
+            self._lock_ms = queue.settings.lock_ms
+            if (acquired := queue.acquire(self._session.member_id, self._lock_ms, budget)) is not None:
+                self._acquired[queue.partition] = queue, acquired, queue.sequence
+                self._session.locked[queue.partition] = queue
         return True
 
-    def _may_read(self, queue: "Queue") -> bool:
+    def _may_read(self, queue: Queue) -> bool:
         """Whether the client still has its right, which may have ended while it waited."""
         try:
             self._caller.listener.context.read_rights.check(self._caller.identity, queue.partition.topic_id)
@@ -235,7 +235,7 @@ class _ShareFetch:
         ]
         self._future.set_result(
             ShareFetchResponse(
-                acquisition_lock_timeout_ms=lock_ms_of(caller, self._session.group_id),
+                acquisition_lock_timeout_ms=self._lock_ms,
                 responses=[ShareFetchableTopicResponse(topic_id, found) for topic_id, found in by_topic.items()],
                 node_endpoints=node_endpoints(caller.listener, leaders) if leaders else [],
             )

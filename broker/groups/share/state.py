@@ -1,7 +1,8 @@
 """What is stored of a share group in one partition of a topic: one record has all of it.
 
 The partition's leader computes it, and the group's coordinator keeps it in the offsets topic. Its size depends on the
-unfinished records alone (Q5). The names and the order of the fields are stored, and sent to other brokers.
+unfinished records alone (Q5). The names and the order of the fields are stored, and sent to other brokers. A tagged
+field that has its default is not stored, so the fields of metadata version 5 keep their defaults before that version.
 """
 
 from enum import IntEnum
@@ -51,6 +52,12 @@ class StoredRange(Message, frozen=True):
     """The rest of a delay, or the duration of a lock."""
     lock_epoch: Annotated[Int64, tag(0)] = 0
     lock_number: Annotated[Int64, tag(1)] = 0
+    due_at_ms: Annotated[Int64, tag(2)] = 0
+    """The wall time at which a delay ends; 0 if only its rest is known. Since metadata version 5."""
+
+    def rest_ms(self, wall_ms: int) -> int:
+        """The wait that remains at this time. A wrong clock can't make it longer than `wait_ms` (Q5)."""
+        return max(0, min(self.wait_ms, self.due_at_ms - wall_ms)) if self.due_at_ms else self.wait_ms
 
 
 class ShareState(Message, frozen=True):
@@ -81,9 +88,13 @@ class ShareState(Message, frozen=True):
     dropped_count: Int64 = 0
     """Records that were rejected, exhausted or unreadable, and were not copied."""
     expired_count: Int64 = 0
-    """Offsets that left the log before they were finished: by retention, a trim or damage."""
+    """At most so many jobs left the log before they were finished: by retention, a trim, compaction or damage."""
     expired_at_ms: Int64 = -1
     """The wall time at which `expired_count` last rose."""
+    expired_count_min: Annotated[Int64, tag(0)] = 0
+    """Those of `expired_count` that can't have been markers or aborted records. Since metadata version 5."""
+    whole_from_offset: Annotated[Int64, tag(1)] = -1
+    """The log's end when the group began, so a hole from here on was a record; -1 if unknown. Since version 5 too."""
 
     @property
     def start_offset(self) -> int:

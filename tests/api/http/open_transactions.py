@@ -2,7 +2,7 @@
 
 from broker.producer import Producer
 from broker.replication.replica import ACKS_ALL
-from broker.transactions import directory, hanging, orphans
+from broker.transactions import hanging, orphans, search
 from broker.transactions.calls import AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import TransactionPartition
 from tests.broker.transactions.retries import retried
@@ -18,7 +18,7 @@ def hang_at_once(monkeypatch):
     monkeypatch.setattr(hanging, "SUSPECT_MS", 0)
     monkeypatch.setattr(hanging, "LASTING_MS", 0)
     monkeypatch.setattr(hanging, "CHECK_INTERVAL_S", 3600)
-    monkeypatch.setattr(directory, "ANSWER_WAIT_S", 60)
+    monkeypatch.setattr(search, "ANSWER_WAIT_S", 60)
     monkeypatch.setattr(orphans, "BARRIER_WAIT_S", 60)
 
 

@@ -162,7 +162,7 @@ async def test_only_committed_records_are_jobs_and_markers_leave_no_lag(nodes):
     await queue.described(lag=0, expired_count=0)
 
 
-async def test_compacted_records_leave_no_lag(nodes):
+async def test_compacted_jobs_are_counted_and_leave_no_lag(nodes):
     settings = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
     queue = await HttpQueue(nodes).create(topic=settings, **NO_DELAYS)
     await append(queue, build_batch([(key, key, (), 1) for key in (b"a", b"b", b"c")], compression=Compression.GZIP))
@@ -178,7 +178,7 @@ async def test_compacted_records_leave_no_lag(nodes):
     records = await queue.acquire()
     assert [("a", 2), ("c", 1), ("b", 1), ("d", 1), ("e", 1)] == deliveries(records)
     await queue.acknowledge("accept", records)
-    await queue.described(lag=0, expired_count=0, dropped_count=0)
+    await queue.described(lag=0, expired_count=2, expired_count_min=2, dropped_count=0)  # the first b and d
 
 
 async def all_values(nodes, topic):

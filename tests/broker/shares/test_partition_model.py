@@ -7,9 +7,10 @@ import pytest
 
 from broker.coordination.versioned import decode_versioned, encode_versioned
 from broker.groups.share.state import RecordState, ShareState, Verdict
-from broker.shares.partition import Limits, Lock, SharePartition
+from broker.shares.partition import JobCount, Limits, Lock, SharePartition
 
 AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED = RecordState
+WALL_MS = 1_800_000_000_000
 MEMBERS = ("a", "b", None)
 
 
@@ -34,6 +35,8 @@ class Walk:
         self.jobs: dict[int, Job] = {}
         self.locks: list[Lock] = []
         self.ends = {"dead": 0, "dropped": 0, "expired": 0}
+        self.expired_min = 0
+        self.has_version_5 = draw.random() < 0.7
 
     def span(self):
         first = self.draw.choice([*self.jobs, self.next_offset]) - self.draw.choice([0, 0, 0, 2])
@@ -127,11 +130,10 @@ class Walk:
         first, end = self.span()
         gone = [offset for offset in range(first, end) if self.jobs.get(offset, Job(ACQUIRED)).state is not ACQUIRED]
         self.jobs = {offset: job for offset, job in self.jobs.items() if offset not in gone}
-        if self.draw.random() < 0.5:
-            self.core.pass_over(first, end)
-        else:
-            self.core.lose(first, end, 7)
-            self.ends["expired"] += len(gone) + max(0, end - self.next_offset)
+        new_jobs = JobCount(*sorted(self.draw.randint(0, max(0, end - self.next_offset)) for _ in range(2)))
+        self.core.pass_over(first, end, new_jobs, 7)
+        self.ends["expired"] += len(gone) + new_jobs.at_most
+        self.expired_min += len(gone) + new_jobs.at_least
         self.next_offset = max(self.next_offset, end)
 
     def copy_dead_letters(self):
@@ -144,21 +146,25 @@ class Walk:
             self.ends["dead"] += 1
 
     def change_leader(self):
-        stored = decode_versioned(
-            ShareState, encode_versioned(self.core.stored(self.now_ms, sequence=1, log_epoch=0), 0)
-        )
+        stored = self.core.stored(self.now_ms, sequence=1, log_epoch=0, wall_ms=WALL_MS if self.has_version_5 else None)
+        stored = decode_versioned(ShareState, encode_versioned(stored, 0))
+        passed_ms = self.draw.choice([0, 10, 1000, -3_600_000])  # by the wall clock of the next leader
+        skipped_ms = max(0, passed_ms) if self.has_version_5 else 0
+        self.expired_min *= self.has_version_5
         assert len(stored.ranges) <= len(self.jobs)
         shift_ms = self.draw.randint(-500, 500)  # another clock
         self.now_ms += shift_ms
         state = ShareState(
             **{name: getattr(stored, name) for name in stored.__struct_fields__} | {"epoch": stored.epoch + 1}
         )
-        self.core = SharePartition(state, self.limits, self.now_ms)
+        self.core = SharePartition(state, self.limits, self.now_ms, WALL_MS + passed_ms)
         for offset, job in self.jobs.items():
             if job.state is ACQUIRED and not job.is_stored:
                 self.jobs[offset] = Job(count=job.count - 1)
+            elif job.lock:
+                job.due_ms = self.now_ms + job.lock.duration_ms
             else:
-                job.due_ms = self.now_ms + job.lock.duration_ms if job.lock else job.due_ms + shift_ms
+                job.due_ms = max(self.now_ms, job.due_ms + shift_ms - skipped_ms)
 
     def check(self):
         core = self.core
@@ -169,6 +175,7 @@ class Walk:
         assert self.limits.unfinished_max >= len(self.jobs) == core.unfinished_count >= len(core._runs)
         assert (min(self.jobs, default=self.next_offset), self.next_offset) == (core.start_offset, core.next_offset)
         assert self.ends == {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count}
+        assert self.expired_min == core.expired_count_min
 
 
 EVENTS = {
