@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from yarl import URL
 
 from api.http.metrics import transaction_series
-from broker.transactions import directory, hanging
+from broker.transactions import hanging, search
 from cli.main import run
 from metadata.broker_reports import BrokerReport, HangingTransactions, troubles_of
 from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
@@ -97,7 +97,7 @@ async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kr
     assert [whole[at : at + 3] for at in range(0, 40, 3)] == await listed(api, "limit=3")
     assert [["id-7"]] == await listed(api, "state=open")
     assert [["a b+c&d"]] == await listed(api, f"contains={quote('+c&')}")
-    monkeypatch.setattr(directory, "PAGE_BYTES", 30)
+    monkeypatch.setattr(search, "PAGE_BYTES", 30)
     pages = await listed(api, "")
     assert (whole, 1) == ([name for page in pages for name in page], len(pages[-1]))
     rows = json.loads(await kraft("transaction", "list", "--limit", "20", "--format", "json"))
@@ -200,7 +200,7 @@ async def test_a_coordinator_goes_on_where_its_partition_is_moved(api, transacti
 
 
 async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
-    found = await transactions.node.calls.call(1, directory.FindUnfinished({0: 99, 1: 0}, frozenset({1})))
+    found = await transactions.node.calls.call(1, search.FindUnfinished({0: 99, 1: 0}, frozenset({1})))
     assert [0] == list(found.unanswered)
 
 

@@ -1,4 +1,4 @@
-<!-- Kafka's broker and MirrorMaker 2, for tests/mirroring. -->
+<!-- Kafka's broker and MirrorMaker 2, for tests/cli/mirroring. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>kraft.test</groupId>

@@ -1,0 +1,57 @@
+"""A queue whose jobs are only in the store, and one in a cluster that has taken the store over."""
+
+import asyncio
+
+from tests.broker.remote.sites import TIERED, stored_site
+from tests.cli.copying.queues import Q, acknowledge, acquire
+from tests.cli.copying.sites import records
+
+
+async def drain(site, count):
+    """The offsets of so many jobs, which are accepted."""
+    offsets = []
+    while len(offsets) < count:
+        jobs = await acquire(site, timeout=60_000, max_records=min(17, count - len(offsets)))
+        offsets += [offset for offset, _ in jobs]
+        await acknowledge(site, accept=list(jobs.values()))
+    return offsets
+
+
+async def test_jobs_retries_and_dead_letters_come_from_the_store(site):
+    await site.create(**TIERED)
+    await site.write(records(b"aborted"), producer_id=7)
+    await site.fill(60)
+    await site.end(7, commits=False)
+    await site.free()
+    (again,), (bad,) = [(await acquire(site, timeout=60_000, max_records=1)).values() for _ in range(2)]
+    assert [*range(3, 61)] == await drain(site, 58)
+    site.node.shares.leader.queue("q", (site.node.image.topic_ids["t"], 0))._log.forget()
+    await acknowledge(site, release=[again], reject=[bad], delay_ms=0)
+    assert [1] == await drain(site, 1)
+    async with asyncio.timeout(60):
+        while (shown := await site.http("GET", Q))["lag"]:
+            await site.read("dlq.q")
+    assert (1, 0, 0) == (shown["dead_count"], shown["dropped_count"], shown["expired_count"])
+
+
+async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
+    await site.create(**TIERED)
+    await site.write(records(b"old", age_ms=7_200_000))
+    await site.write(records(b"recent"))
+    await site.free()
+    start = {"name": "share.auto.offset.reset", "value": "by_duration:PT1H"}
+    await site.http("POST", "/groups/q/configs:alter", json={"data": [start]})
+    assert [1] == await drain(site, 1)
+
+
+async def test_a_queue_goes_on_after_a_take_over(tmp_path, folder, kraft):
+    async with stored_site(tmp_path / "lost", folder) as lost:
+        await lost.create(**TIERED)
+        await lost.fill(30)
+        await acquire(lost, max_records=1, timeout=60_000)
+        await drain(lost, 20)
+        await lost.free()
+    async with stored_site(tmp_path / "new", folder) as site:
+        await kraft(site, "restore", folder, "--take-over", "-y")
+        assert [0, *range(21, 30)] == await drain(site, 10)
+        assert (0, 0) == tuple(map((await site.http("GET", Q)).get, ("lag", "expired_count")))

@@ -1,0 +1,74 @@
+"""Replicas of a tiered partition: a new one copies only the local tail, and the store wins against an older log."""
+
+import shutil
+
+from broker.replication.replica import ACKS_ALL
+from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
+from tests.broker.nodes import PATIENT
+from tests.broker.remote.sites import TIERED, stored_site
+from tests.cli.copying.sites import records
+from tests.waiting import until
+from wire.record_batch import build_batch
+
+
+async def test_s13_a_new_replica_copies_the_local_tail_and_knows_the_producers_before_it(tmp_path, folder):
+    async with stored_site(tmp_path / "site", folder, 3, PATIENT) as site:
+        topic = await site.create(**TIERED)
+        other = site.cluster.leader(topic).node.broker_id % 3 + 1
+        retried = build_batch(records(b"once"), producer_id=5, producer_epoch=0, base_sequence=0)
+        await site.replica().append(bytearray(retried), acks=ACKS_ALL, timeout_ms=60_000)
+        await site.fill(30)
+        await site.free()
+        await site.configure(local_retention_bytes="-2")
+        await site.write(records(b"tail"))
+        before = await site.read()
+        move = PartitionReassignment(name="t", partition=0, replicas=(other,))
+        await site.node.admin(ReassignPartitionsRequest(assignments=(move,)), timeout_s=30)
+        await until(
+            lambda: all(node.image.topic("t").partitions[0].replicas == (other,) for node in site.cluster.running_nodes)
+        )
+        log = site.replica().log
+        assert (31, 32) == (log.log_start_offset, log.log_end_offset)
+        again = await site.replica().append(bytearray(retried), acks=ACKS_ALL, timeout_ms=60_000)
+        assert (True, 0) == (again.is_duplicate, again.base_offset)
+        assert before == await site.read()
+
+
+async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
+    data = site.cluster.directories[1] / "data"
+    await site.create()
+    await site.fill(5)
+    await site.cluster.members[1].stop()
+    shutil.copytree(data, data.with_name("backup"))
+    await site.start_again()
+    await site.fill(5)
+    await site.checkpoint()
+    before = await site.read()
+    await site.cluster.members[1].stop()
+    shutil.rmtree(data)
+    data.with_name("backup").rename(data)
+    started = await site.cluster.start_node(1)
+    await until(lambda: started.is_ready)
+    await site.node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
+    assert before == await site.read()
+    assert 1 == len(list(data.glob("set-aside/*/t-0*/*.log")))
+    await site.write(records(b"next"))
+    await site.checkpoint()
+    assert 11 == site.stored().end_offset
+
+
+async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tmp_path, folder):
+    async with stored_site(tmp_path / "site", folder, 3, PATIENT) as site:
+        other = site.node.quorum.leader_id % 3 + 1
+        await site.cluster.members[other].stop()
+        (tmp_path / "own").mkdir()
+        started = await site.cluster.start_node(other, f"remote.storage.url={tmp_path / 'own'}")
+        await until(lambda: started.is_ready and site.node.quorum.leader_id is not None)
+        await site.create(partitions=3, replicas=3, **TIERED)
+        for partition in range(3):
+            await site.fill(40, partition=partition)
+        await until(lambda: any(site.stored(partition=partition).has_records for partition in range(3)))
+        await until(lambda: "is empty, although the cluster has stored records" in site.reasons())
+        written = await site.checkpoint()
+        assert 1 == len(written["stale_partitions"])
+        assert {0} == {one.log.log_start_offset for node in site.cluster.running_nodes for one in node.replicas()}
