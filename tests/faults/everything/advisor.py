@@ -37,6 +37,7 @@ DESTRUCTIVE = re.compile(r"quorum recover(?!.*--dry-run)|--unclean|--take-over|t
 RESTART = "Restart the node"
 CONDITIONS = (
     ("quorum recover", "lost for good", "nodes are lost"),
+    ("--take-over", "enough replicas are in sync", "never: health leaves these words out when it is so"),
     ("--after-rehearsal", "", "a rehearsal took the store"),
     ("topic trim", "", "records are lost in the store"),
 )

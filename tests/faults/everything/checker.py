@@ -179,10 +179,9 @@ def _unserved(facts: _Facts, survey: Survey) -> list[Sighting]:
 
 
 def _has_notice(survey: Survey, seen: Sighting) -> bool:
-    topic = seen.partition.rpartition("-")[0]
-    return any(
-        topic in notice or (seen.text in survey.set_aside and "set aside" in notice) for notice in survey.notices
-    )
+    """A notice about a folder counts only for the records in one. That of a cut names only one partition."""
+    words = ("may be lost", "set aside") if seen.text in survey.set_aside else ("may be lost",)
+    return any(word in notice for word in words for notice in survey.notices)
 
 
 def _isolation(facts: _Facts) -> Iterator[Violation]:

@@ -26,7 +26,7 @@ TEXTS = [f"text/{number}" for number in range(200)]
 KEPT, CUT, NEW, ABORTED, OWN_KEY, *_ = (text for text in TEXTS if key_of(text) == text)
 REPLACED, SUCCESSOR, *_ = (text for text in TEXTS if key_of(text) == "key-0")
 EVENTS, STATE = PARTITIONS = ("events-0", "state-0")
-NOTICE = "records of events-0 from offset 1 on were given up"
+NOTICE = "acknowledged records of events-0 may be lost"
 
 
 def acknowledged(partition, offset, text, at_s):
@@ -109,10 +109,10 @@ PLANTED = {
         {"surveys": [*clean().surveys, Survey("a while", 40, 41, served({0: KEPT, 1: CUT}))]},
     ),
     "a cut record is deleted": ("deleted", {"surveys": surveys(set_aside=frozenset())}),
-    "no notice names a loss": ("unnoticed-loss", {"surveys": surveys(notices=("state-0 is cut",))}),
+    "no notice names a loss": ("unnoticed-loss", {"surveys": surveys(notices=("a group was moved back",))}),
     "no notice names what only lost disks had": (
         "unnoticed-loss",
-        {"surveys": surveys(set_aside=frozenset(), notices=()), "removals": [Removal(9, frozenset({CUT}))]},
+        {"surveys": surveys(set_aside=frozenset(), notices=("set aside",)), "removals": [Removal(9, frozenset({CUT}))]},
     ),
     "an aborted record is read": ("aborted-read", {"deliveries": [Delivery("other", EVENTS, 2, ABORTED, 25)]}),
     "a job is neither accepted nor dead": ("lost-job", {"dead_letters": set()}),
