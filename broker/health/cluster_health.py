@@ -32,7 +32,7 @@ from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.locations import Locations, location_of, spread_of
-from metadata.topic_names import INTERNAL_TOPICS, is_internal
+from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC, is_internal, is_schema_log
 
 NAMED_MAX: Final = 5
 """How many partitions a reason names; the lists have all."""
@@ -94,7 +94,7 @@ def health_of(
         *trouble_reasons(troubles),
         *full_disk_reasons(full_disks),
         *found.reasons(),
-        *store_reasons(stores),
+        *store_reasons(stores, can_take_over=_can_take_over(image, [*found.leaderless, *found.under_min_in_sync])),
         *disk_reasons,
         *unserved_reasons(troubles, view),
     ]
@@ -125,6 +125,12 @@ def health_of(
             *growth_advice(image, voters=view.voters, wanted_voters=wanted_voters, generation=view.generation),
         ],
     )
+
+
+def _can_take_over(image: Image, unwritable: Iterable[NamedPartition]) -> bool:
+    """Whether the logs of the groups and of the schema registry take writes, which a take-over needs."""
+    topics = (image.topics[image.topic_ids[name]] for name in {name for name, _ in unwritable})
+    return not any(topic.name == OFFSETS_TOPIC or is_schema_log(topic.topic_id) for topic in topics)
 
 
 @dataclass(slots=True)

@@ -146,14 +146,20 @@ def known_store_reports(troubles: ClusterTroubles, view: NodeView) -> list[Store
     return sorted([*others, *([view.store] if view.store else [])], key=lambda one: one.broker_id)
 
 
-def store_reasons(reports: Iterable[StoreReport]) -> Iterator[str]:
-    """Each trouble once, with the nodes that have it."""
+def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Iterator[str]:
+    """Each trouble once, with the nodes that have it. A take-over that would fail now comes with its condition (H3)."""
     nodes: dict[str, list[str]] = {}
     for report in reports:
         for trouble in report.troubles:
             nodes.setdefault(trouble, []).append(str(report.broker_id))
     for trouble, node_ids in nodes.items():
-        yield f"the store, for {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
+        reason = f"the store, for {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
+        if "--take-over" in trouble and not can_take_over:
+            reason += (
+                ". A take-over writes to internal topics, so it works only when enough replicas are in sync: "
+                "first start or add nodes, or drain those that are lost for good"
+            )
+        yield reason
 
 
 def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:

@@ -5,7 +5,7 @@ from msgspec import structs
 
 from broker.health.cluster_health import Health, health_of
 from broker.health.trouble_reasons import NodeView
-from metadata.broker_reports import ClusterTroubles
+from metadata.broker_reports import ClusterTroubles, StoreReport
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
@@ -204,3 +204,15 @@ def test_replicas_that_share_one_of_several_machines_are_no_reason_but_listed():
     assert (True, [("pay", 0)]) == (found.healthy, found.on_one_machine)
     stop_brokers(world, 3)
     assert [] == health(world).on_one_machine, "there is no other machine to move them to"
+
+
+@pytest.mark.parametrize(("dead", "has_condition"), [((3,), False), ((2, 3), True)])
+def test_h3_a_take_over_that_the_registry_could_not_serve_is_advised_with_its_condition(dead, has_condition):
+    world = cluster()
+    minimum = (ConfigChange(name="min.insync.replicas", value="2"),)
+    world.ask(CreateTopicRequest(name="__schemas", replicas_assignments=((1, 2, 3),), internal=True, configs=minimum))
+    stop_brokers(world, *dead)
+    store = StoreReport(broker_id=1, troubles=("run `kraft restore /mnt/store --take-over`",))
+    assert has_condition == (
+        "only when enough replicas are in sync" in health(world, view=view(store=store)).reasons[-1]
+    )
