@@ -161,6 +161,13 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     From metadata version 5 on; `metadata/applying/cut_entries.py` says which events count (G4).
     """
 
+    forks: Mapping[bounds.CountField, tuple[tuple[bounds.EpochField, bounds.LogIndexField], ...]] | UnsetType = UNSET
+    """By partition, the cuts at which a take-over has put the store's records in the place of others, oldest first.
+
+    Each has the first leader epoch after the cut, and the first offset whose record has changed. The log does not show
+    that offset, because it starts again at the store's end. From metadata version 5 on.
+    """
+
     usual_min_in_sync: bounds.ConfigValueField | UnsetType = UNSET
     """Set while a recovery has lowered `min.insync.replicas`: the topic's own value before, or "" if it had none.
 
@@ -170,6 +177,11 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def cuts_of(self, partition: int) -> tuple[int, ...]:
         """The partition's entry in `cut_epochs`; empty if its log was never cut."""
         return () if isinstance(self.cut_epochs, UnsetType) else self.cut_epochs.get(partition, ())
+
+    def before_forks(self, partition: int, leader_epoch: int, offset: int) -> int:
+        """Lower a reader's position from that leader epoch to the first record that a take-over has replaced since."""
+        forks = () if isinstance(self.forks, UnsetType) else self.forks.get(partition, ())
+        return min([offset, *(fork_offset for cut_epoch, fork_offset in forks if cut_epoch > leader_epoch)])
 
     def unclean_epoch(self, partition: int) -> int:
         """The partition's entry in `unclean_epochs`, or -1."""

@@ -116,14 +116,16 @@ class CutWatch:
         return await Pace().collect(map(self._offset_of, call.cuts))
 
     def _offset_of(self, cut: Cut) -> int | None:
-        """Return the offset from which on this leader's log has only records that were written after the cut."""
+        """Return the offset from which on this leader's log has only records that no group had read before the cut."""
         try:
             replica = self._node.replica(cut.topic_id, cut.partition)
         except RefusedError:
             return None
         if replica.leader_epoch < cut.leader_epoch:  # it does not lead, or its image lacks the cut
             return None
-        return replica.end_offset_for_epoch(cut.leader_epoch - 1).end_offset
+        end_offset = replica.end_offset_for_epoch(cut.leader_epoch - 1).end_offset
+        topic = self._node.image.topics.get(cut.topic_id)
+        return None if topic is None else topic.before_forks(cut.partition, cut.leader_epoch - 1, end_offset)
 
     def _on_move(self, move: Move) -> None:
         group_id, partition = move.group_id, f"{move.partition.topic}-{move.partition.partition}"

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from archive.checkpoints import PartitionCopy, TopicCopy, is_adoptable
@@ -37,6 +38,8 @@ class _Adopted(NamedTuple):
     last_crc: int
     replaces: bool = False
     """Whether it takes the place of what the metadata has, even if that reaches further."""
+    fork_offset: int | None = None
+    """From where on the partition's log does not have the store's records; None if it has them all."""
 
 
 async def adoption_of(
@@ -58,6 +61,7 @@ async def adoption_of(
         change,
         last_crcs={partition: taken.last_crc for partition, taken in adopted.items() if taken.last_crc != UNKNOWN_CRC},
         replaces=tuple(partition for partition, taken in adopted.items() if taken.replaces),
+        fork_offsets={at: taken.fork_offset for at, taken in adopted.items() if taken.fork_offset is not None} or UNSET,
     )
 
 
@@ -78,7 +82,13 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
         # This metadata version has no place for the CRC. An epoch that no log has leads the leaders to the same result.
         stored = replace(stored, last_leader_epoch=max(stored.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1)
-    return _Adopted(stored, last_crc, replaces=await _is_outdated(files, topic, own, manifest))
+    replaces = await _is_outdated(files, topic, own, manifest)
+    if not (has_crcs and is_adoptable(topic)):  # of a compacted topic the disks win, so no reader must go back
+        return _Adopted(stored, last_crc, replaces)
+    if (leader := context.image.leader_of(context.image.topics[files.topic_id], files.partition)) is None:
+        # One partition must not block the others. Its readers go back to what both histories are known to have.
+        return _Adopted(stored, last_crc, replaces, own.local_start_offset if replaces else own.next_offset)
+    return _Adopted(stored, last_crc, replaces, await _find_fork(context, files, leader.broker_id, manifest))
 
 
 def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> StoredPartition:
@@ -114,15 +124,46 @@ async def _has_other_batch(
     """Whether the partition's leader has a batch before `end_offset`, and it is not the last stored one."""
     if last_crc == UNKNOWN_CRC:
         return False
-    question = IdentifyBatch(topic_id=files.topic_id, partition=files.partition, offset=end_offset - 1)
+    batch = (await _ask_leader(context, files, leader_id, end_offset - 1)).batch
+    return batch is not None and (batch.next_offset, batch.crc) != (end_offset, last_crc)
+
+
+async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest) -> int | None:
+    """The first stored offset at which the leader's log has another record or none; None if there is no such offset.
+
+    Groups and queues that have read on from there must go back, or they would skip the store's records (G4). Two
+    histories never meet again, so a binary search finds the place. The end of a shorter log counts too, because
+    clients may write and read there before the leader gives its log up.
+    """
+
+    async def is_shared(offset: int) -> bool:
+        answer = await _ask_leader(context, files, leader_id, offset)
+        if (own := answer.batch) is None:
+            return offset < answer.log_start_offset
+        with suppress(MissingFileError, DamagedFileError):
+            stored = await _batch_before(files, manifest, offset + 1)
+            if stored is not None and is_as_written(stored):
+                return is_same_batch(stored, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
+        return True  # the store has nothing to compare, as where the topic was compacted once
+
+    low, high = manifest.start_offset, manifest.end_offset - 1
+    if high < low or await is_shared(high):
+        return None
+    while low < high:
+        middle = (low + high) // 2
+        low, high = (middle + 1, high) if await is_shared(middle) else (low, middle)
+    return low
+
+
+async def _ask_leader(context: RemoteContext, files: PartitionFiles, leader_id: int, offset: int) -> LeaderBatch:
+    question = IdentifyBatch(topic_id=files.topic_id, partition=files.partition, offset=offset)
     try:
-        answer = await ask(context.node.quorum, leader_id, question, LeaderBatch, timeout_s=COMMIT_TIMEOUT_S)
+        return await ask(context.node.quorum, leader_id, question, LeaderBatch, timeout_s=COMMIT_TIMEOUT_S)
     except QuorumError:
         raise RefusedError(
             ErrorCode.LEADER_NOT_AVAILABLE,
             "a stored partition has no leader to compare with the store: try again",
         ) from None
-    return answer.batch is not None and (answer.batch.next_offset, answer.batch.crc) != (end_offset, last_crc)
 
 
 async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredPartition, adopted: Manifest) -> bool:

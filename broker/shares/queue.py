@@ -120,9 +120,13 @@ class Queue:
         core = SharePartition(state, self._limits(), self._clock.monotonic_ms(), self._clock.wall_ms())
         if start_offset is not None:
             core.next_offset = start_offset
-        # After an unclean election or a recovery the log may have other records where the last leader had its own.
+        # After a cut, such as a recovery, the log may have other records where the last leader had its own.
         end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
-        core.truncate(replica.log.log_end_offset if end_offset < 0 else end_offset)
+        end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
+        topic_id, index = replica.key
+        if state.log_epoch >= 0 and (topic := self._context.node.image.topics.get(topic_id)) is not None:
+            end_offset = topic.before_forks(index, state.log_epoch, end_offset)
+        core.truncate(end_offset)
         if not state.sequence:  # where the group begins, no record has expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
         if core.whole_from_offset < 0:

@@ -3,6 +3,7 @@
 A cut is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
 shorter. It is named by the first leader epoch after it. The metadata does not know at which offset the log was cut:
 that is where this epoch begins in the leader's log. The coordinators of groups ask for it (`broker/groups/cuts.py`).
+Only a take-over can change records before that offset too, so it notes where the two histories part.
 
 Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
 """
@@ -33,6 +34,14 @@ def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
         return topic
     added = {index: (*topic.cuts_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions}
     return structs.replace(topic, cut_epochs={**(topic.cut_epochs or {}), **added})
+
+
+def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
+    """Return the topic with a note that the latest cut of each of these partitions reaches back to that offset."""
+    forks = dict(topic.forks or {})
+    for index, offset in fork_offsets.items():
+        forks[index] = (*forks.get(index, ()), (topic.partitions[index].leader_epoch, offset))[-CUTS_KEPT:]
+    return structs.replace(topic, forks=forks) if fork_offsets else topic
 
 
 def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UUID, Collection[int]]) -> Image:

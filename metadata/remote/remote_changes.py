@@ -116,7 +116,9 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
     last_crcs: Mapping[bounds.PartitionIndexField, CrcField] | UnsetType = UNSET
     """Of the last batches of `partitions`, where they are known."""
     replaces: tuple[bounds.PartitionIndexField, ...] | UnsetType = UNSET
-    """The partitions that take their manifest even if it is not newer. Both fields are from metadata version 5 on."""
+    """The partitions that take their manifest even if it is not newer."""
+    fork_offsets: Mapping[bounds.PartitionIndexField, bounds.LogIndexField] | UnsetType = UNSET
+    """From where on a log does not have the store's records. These three fields are from metadata version 5 on."""
 
 
 RemoteChange: TypeAlias = (

@@ -1,20 +1,50 @@
-"""A take-over may give a log back to the store's shorter history; a group that was further moves back (G4)."""
+"""A take-over may put the store's records in the place of others; groups and queues go back to read them (G4)."""
+
+import pytest
 
 from broker.groups.offsets import TopicPartition
-from tests.broker.remote.recipes import copy_directories, put_back, run_advice, write_each
+from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
+from tests.cli.copying.queues import acknowledge, acquire
 from tests.waiting import until
 
 
-async def test_g4_a_group_goes_on_where_the_records_of_the_store_end(site, tmp_path, kraft):
+async def starting_offset(site, group):
+    await until(lambda: site.node.groups.stable_offsets(group, [TopicPartition("t", 0)]))
+    return (await site.offsets())[group, "t", 0][0]
+
+
+@pytest.mark.parametrize(("shared_count", "later_count"), [(0, 8), (5, 8), (5, 2)])
+async def test_g4_readers_go_on_where_the_two_histories_part(site, tmp_path, kraft, shared_count, later_count):
     await site.create()
     await site.checkpoint()
+    await write_each(site, b"shared", shared_count)
     copy = await copy_directories(site, tmp_path / "copy")
     await write_each(site, b"stored", 3)
     await site.checkpoint()
     await put_back(site, copy)
-    await write_each(site, b"set aside", 8)
-    await site.commit("g", 8)
+    await write_each(site, b"set aside", later_count)
+    await site.commit("fast", shared_count + later_count)
+    await site.commit("slow", shared_count // 2)
+    jobs = await acquire(site, timeout=60_000, max_records=100)
+    assert shared_count + later_count == len(jobs)
+    await acknowledge(site, accept=list(jobs.values()))
     await run_advice(kraft, site, "--take-over")
     await write_each(site, b"next", 9)
-    await until(lambda: site.node.groups.stable_offsets("g", [TopicPartition("t", 0)]))
-    assert 3 == (await site.offsets())["g", "t", 0][0]
+    assert [shared_count, shared_count // 2] == [await starting_offset(site, group) for group in ("fast", "slow")]
+    again = []
+    while shared_count + 11 not in again:
+        again += [offset for offset, _ in await acquire(site, timeout=60_000, max_records=100)]
+    assert [*range(shared_count, shared_count + 12)] == again
+
+
+async def test_g4_no_group_goes_back_if_the_disks_have_the_history_of_the_store(site, kraft):
+    await site.create()
+    await site.checkpoint()
+    await site.commit("g", 0)
+    backup = await copy_directories(site, site.cluster.directories[1] / "backup", "metadata")
+    await write_each(site, b"stored", 5)
+    await site.checkpoint()
+    await site.commit("g", 4)
+    await recover_from(site, backup)
+    await run_advice(kraft, site, "--take-over")
+    assert 4 == await starting_offset(site, "g")
