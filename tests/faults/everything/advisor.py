@@ -33,7 +33,9 @@ AFTERMATH_S = 5.0
 
 COMMAND = re.compile(r"`(kraft [^`]+)`")
 ONLY_SHOWS = re.compile(r"^kraft (status|log |\w+ (list|describe))")
-DESTRUCTIVE = re.compile(r"quorum recover(?!.*--dry-run)|--unclean|--take-over|transaction abort|topic delete")
+DESTRUCTIVE = re.compile(
+    r"quorum recover(?!.*--dry-run)|--unclean|--take-over(?! --after-rehearsal)|transaction abort|topic delete"
+)
 RESTART = "Restart the node"
 CONDITIONS = (
     ("quorum recover", "lost for good", "nodes are lost"),
