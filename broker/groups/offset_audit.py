@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.access.identity import Identity
@@ -23,8 +23,7 @@ PERIOD_S: Final = 3600.0
 SERIES_MAX: Final = 10_000
 """The most pairs of connection and group whose lines are limited. Every commit of a further pair is logged."""
 
-Answer = NowOrLater[Any]
-"""A `ChangeResult`, or a future of one."""
+Answer = NowOrLater[ChangeResult] | NowOrLater[ErrorCode]
 
 
 class _Commit(NamedTuple):

@@ -78,7 +78,7 @@ Change = Callable[[ShareCoordinator, Now], Result]
 
 
 class ShareCoordinatorDriver:
-    """Used on the node's loop."""
+    """Runs requests in the `ShareCoordinator` of the group's shard, and awaits their commit. On the node's loop."""
 
     def __init__(self, context: ShareContext) -> None:
         self.watched: list[tuple[GroupShard, ShareGroup, list[PartitionView]]] = []

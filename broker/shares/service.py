@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Shares:
-    """Used on the node's loop."""
+    """Serves the calls of other brokers, and starts the coordinator's driver or the leader when one is needed."""
 
     def __init__(self, node: NodeContext, groups: GroupHost, broker_calls: BrokerCalls) -> None:
         self.context = ShareContext(node, groups, broker_calls)

@@ -104,7 +104,7 @@ async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answ
 
 
 class TransactionSearch:
-    """Used on the node's loop."""
+    """Finds transactions by asking every coordinator, and answers such questions. Used on the node's loop."""
 
     def __init__(self, node: NodeContext, host: TransactionHost, calls: BrokerCalls, authorizer: Authorizer) -> None:
         self._node = node
