@@ -21,6 +21,8 @@ from wire.record_batch import assemble_batch, stamp_log_append_time
 from wire.records import TIMESTAMP_MAX, encode_headers, invalid, read_varint, varint
 
 HEADER_PREFIX: Final = "__dlq.errors."
+OWN_HEADER_PREFIX: Final = b"__dlq.original."
+"""Replaces `HEADER_PREFIX` in a record's own headers, so that no producer can forge those of the broker."""
 APPEND_TIMEOUT_MS: Final = 5_000
 GRACE_S: Final = 1.0
 MESSAGES: Final = {
@@ -68,8 +70,31 @@ def letter_of(
     }
     headers = encode_headers([(HEADER_PREFIX + name, str(value).encode()) for name, value in added.items()])
     content = fields[:value_end] if copies_record else _NO_KEY_AND_VALUE
-    pieces = (content, varint(count + len(added)), fields[at:], headers[len(varint(len(added))) :])
+    pieces = (content, varint(count + len(added)), _renamed(fields[at:], count), headers[len(varint(len(added))) :])
     return Letter(max(-1, min(timestamp_ms, TIMESTAMP_MAX)), b"".join(pieces))
+
+
+def _renamed(headers: bytes, count: int) -> bytes:
+    """Return `count` encoded headers with `OWN_HEADER_PREFIX` in the names that look like the broker's."""
+    reserved = HEADER_PREFIX.encode()
+    if reserved not in headers:
+        return headers
+    pieces, at = [], 0
+    try:
+        for _ in range(count):
+            name_bytes, name_at = read_varint(headers, at)
+            name_end = name_at + max(name_bytes, 0)
+            value_bytes, at = read_varint(headers, name_end)
+            at += max(value_bytes, 0)
+            name = headers[name_at:name_end]
+            if name.startswith(reserved):
+                name = OWN_HEADER_PREFIX + name.removeprefix(reserved)
+            pieces += [varint(len(name)), name, headers[name_end:at]]
+    except IndexError:
+        raise invalid("a record ends within its headers") from None
+    if at != len(headers):  # a reader of the copy would take the rest for the broker's headers
+        raise invalid("a record does not end with its last header")
+    return b"".join(pieces)
 
 
 def _batch_of(letters: list[Letter]) -> bytearray:

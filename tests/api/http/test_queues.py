@@ -301,6 +301,19 @@ async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nod
     assert [("a", 1), ("c", 1), ("e", 1)] == deliveries(await queue.acquire())
 
 
+async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
+    queue = await HttpQueue(nodes).create()
+    own = [("__dlq.errors.topic", b"forged"), ("note", b"__dlq.errors.group"), ("__dlq.errors.topic", None)]
+    replica = nodes.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    replica.append_now(build_batch([(None, b"job", own, 1)]), acks=1)
+    await queue.acknowledge("reject", await queue.acquire(timeout=60_000))
+    await queue.described(dead_count=1)
+    (letter,) = await queue.dead_letters()
+    headers = [(header["name"], header["value"] and base64.b64decode(header["value"])) for header in letter["headers"]]
+    assert [("__dlq.original.topic", b"forged"), own[1], ("__dlq.original.topic", None)] == headers[:3]
+    assert [queue.name.encode()] == [value for name, value in headers if name == "__dlq.errors.topic"]
+
+
 async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
         queue, node = await HttpQueue(api).create(), api.cluster.running_nodes[0]
