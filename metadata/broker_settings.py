@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from metadata import topic_configs
-from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION
+from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import TOPIC_CONFIGS, WITHOUT_BROKER_KEY, ConfigType, TopicConfig
 from wire.errors import ErrorCode, RefusedError
@@ -40,6 +40,7 @@ WANTED_VOTERS: Final = "controller.quorum.wanted.voters"
 REPLICA_MOVES: Final = "auto.replica.moves"
 LOST_AFTER: Final = "broker.lost.after.ms"
 DISK_PERCENT_MAX: Final = "auto.replica.moves.max.disk.percent"
+PRESETS_FOR_ALL: Final = "group.share.presets.enable"
 AUTOMATIC_BYTES_PER_S: Final = 50_000_000
 """The throttle for moves that the cluster makes by itself, unless the operator has set one."""
 LEADER_RATE: Final = "leader.replication.throttled.rate"
@@ -149,6 +150,11 @@ _ALL: Final = (
     _of_keeping(DISK_PERCENT_MAX, ConfigType.INT, "80",
                 "The cluster copies no replica by itself to a broker with a disk that is fuller than this.",
                 minimum=0, maximum=100),
+    DynamicSetting(
+        TopicConfig(name=PRESETS_FOR_ALL, type=ConfigType.BOOLEAN, default="false", broker_key=PRESETS_FOR_ALL,
+                    documentation="Whether a share group that a Kafka client begins gets the presets too, with a topic "
+                    "for its dead letters. Groups that have had a worker stay as they are. Kafka does not have it."),
+        None, is_of_one_broker=False, metadata_version=SAFEGUARDS_METADATA_VERSION),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),
     _ignored("background.threads", 10, THREADS),

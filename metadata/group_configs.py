@@ -1,8 +1,8 @@
 """The settings of groups: Kafka's names, our bounds, and their validation.
 
 A group id has its settings whether the group exists or not, so they can be set before its first member comes, and they
-outlast its deletion. The value in force is the group's own, else that of the node's setting `broker_key`, else the
-default. Invariant: `validate` returns canonical text that readers parse without checks.
+outlast its deletion. The value in force is the group's own, else a share group's preset, else that of the node's
+setting `broker_key`, else the default. Invariant: `validate` returns canonical text that readers parse without checks.
 """
 
 import re
@@ -108,9 +108,9 @@ _CONFIGS: Final = (
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "How long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
-    _text(SHARE_DELAYS, ConfigType.STRING, "",
-          "The wait after a record's first release, after its second and so on, with commas; the last one repeats. "
-          "Kafka does not have it."),
+    replace(_text(SHARE_DELAYS, ConfigType.STRING, "",
+                  "The wait after a record's first release, after its second and so on, with commas; the last one "
+                  "repeats. Kafka does not have it."), lists_numbers=True),
     _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
 )
@@ -149,6 +149,19 @@ def validate(name: str, text: str) -> str:
     if allowed is not None:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} can't be {value[:60]!r}: it must be {allowed}")
     return value
+
+
+def topic_to_write(group_id: str, own: Mapping[str, str], name: str, text: str | None) -> str | None:
+    """Return the topic on which a client needs WRITE to give a setting this value; None if it needs no such right.
+
+    Brokers write dead letters without a client, so the right is checked when their topic is named. `dlq.GROUP`
+    needs none, because it belongs to the group. Nor does the topic that the group has already (`own` are its settings),
+    because tools send all settings again to change one.
+    """
+    if name != DEAD_LETTER_TOPIC or text is None:
+        return None
+    topic = text.strip()  # as `validate` stores it
+    return None if topic in ("", DEAD_LETTER_PREFIX + group_id, own.get(name)) else topic
 
 
 def parse_start(value: str) -> int | None:

@@ -48,6 +48,8 @@ class ConfigSource(StrEnum):
     DYNAMIC_BROKER = "DYNAMIC_BROKER_CONFIG"
     DYNAMIC_DEFAULT_BROKER = "DYNAMIC_DEFAULT_BROKER_CONFIG"
     GROUP = "DYNAMIC_GROUP_CONFIG"
+    PRESET = "PRESET_CONFIG"
+    """Kraft's own: a value that a share group got when it began."""
     LOGGER = "DYNAMIC_BROKER_LOGGER_CONFIG"
     BROKER = "STATIC_BROKER_CONFIG"
     DEFAULT = "DEFAULT_CONFIG"
@@ -68,6 +70,8 @@ class TopicConfig:
     """Without any, and without `items`, a text or a list may hold anything."""
     items: str = ""
     """The pattern of the items of a list without `choices`; `*` and an empty list are valid too."""
+    lists_numbers: bool = False
+    """Whether a text consists of whole numbers with commas. Unlike the items of a list, they may repeat."""
     has_effect: bool = True
     """False for settings that brokers accept and ignore."""
 

@@ -19,15 +19,6 @@ from metadata.integers import MAX_INT64
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigSource, ConfigSynonym, ConfigType
 
 _TOPIC_KEYS: Final = {config.broker_key: config for config in TOPIC_CONFIGS.values()}
-_LISTS: Final = (
-    "log.dirs",
-    "log.dir",
-    "listeners",
-    "advertised.listeners",
-    "process.roles",
-    "http.listeners",
-    "sasl.enabled.mechanisms",
-)
 _DERIVED_FIELDS: Final = {
     "node.id": "node_id",
     "broker.id": "node_id",
@@ -110,6 +101,11 @@ def _new_entry(name: str, synonyms: tuple[ConfigSynonym, ...]) -> BrokerConfigEn
     )
 
 
+def type_of(name: str) -> ConfigType | None:
+    """Return the declared type of a broker's setting; None if there is no such setting."""
+    return _type(name) if name in KEYS or name in DYNAMIC_SETTINGS else None
+
+
 def _type(name: str) -> ConfigType:
     if name in _TOPIC_KEYS:
         return _TOPIC_KEYS[name].type
@@ -122,7 +118,7 @@ def _type(name: str) -> ConfigType:
         return ConfigType.PASSWORD
     if parse is boolean:
         return ConfigType.BOOLEAN
-    return ConfigType.LIST if name in _LISTS else ConfigType.STRING
+    return ConfigType.LIST if KEYS[name].kind in ("list", "paths") else ConfigType.STRING
 
 
 def _default(name: str, config: NodeConfig) -> str | None:

@@ -5,6 +5,7 @@ from typing import Any
 
 from broker.configuration.config_values import Integer
 from broker.configuration.declaration import dynamic_setting, setting, switch
+from metadata.broker_settings import DYNAMIC_SETTINGS, PRESETS_FOR_ALL
 from metadata.group_configs import (
     CONSUMER_ASSIGNMENT_INTERVAL,
     CONSUMER_HEARTBEAT_INTERVAL,
@@ -55,6 +56,9 @@ class GroupSettings:
     share_lock_duration_ms: int = group_default(SHARE_LOCK_DURATION)
     share_delivery_limit: int = group_default(SHARE_DELIVERY_LIMIT)
     share_locks_max: int = group_default(SHARE_LOCKS_MAX)
+    share_presets_for_all: bool = switch(
+        PRESETS_FOR_ALL, DYNAMIC_SETTINGS[PRESETS_FOR_ALL].documentation, default=False,
+    )
     share_sessions_max: int = setting(
         "group.share.max.share.sessions", Integer(1, MAX_INT32), 10_000,
         "Most members of share groups that fetch from this node. Kafka: 2,000.",

@@ -44,6 +44,7 @@ class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
     """Let the group read these topics; answered with its presets.
 
     A group that has no presets yet gets those of the call. If the call has none, nothing changes then.
+    So a call with neither topics nor presets only reads the presets.
     """
 
     group_id: str

@@ -34,6 +34,7 @@ from broker.shares.calls import (
     ShareProgress,
 )
 from broker.shares.context import ShareContext
+from broker.shares.presets import make_dead_letter_topic
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
@@ -111,11 +112,25 @@ class ShareCoordinatorDriver:
 
     def heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
         """The answer has the error code."""
+        request = heartbeat.request
         try:
-            answer = self._ask(heartbeat.request.group_id, lambda core, now: core.heartbeat(heartbeat, now))
+            if self._groups.shard(request.group_id).core.shares.would_get_presets(request):
+                return self._context.tasks.start(self._begin_with_presets(heartbeat), "start of a share group")
+            return self._pass_heartbeat(heartbeat)
         except RefusedError as refused:
             return _heartbeat_response(refused)
+
+    def _pass_heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
+        answer = self._ask(heartbeat.request.group_id, lambda core, now: core.heartbeat(heartbeat, now))
         return then(answer, _heartbeat_response)
+
+    async def _begin_with_presets(self, heartbeat: Heartbeat) -> ShareGroupHeartbeatResponse:
+        """Create the topic of dead letters first, so that a crash can't leave the group without that topic."""
+        try:
+            await make_dead_letter_topic(self._context.node, heartbeat.request.group_id)
+            return await result_of(self._pass_heartbeat(heartbeat))
+        except RefusedError as refused:
+            return _heartbeat_response(refused)
 
     async def _start(self, shard: GroupShard, group_id: str) -> None:
         """Have the leaders choose where the group starts in its new partitions."""

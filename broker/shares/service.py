@@ -1,10 +1,12 @@
 """Share groups on one broker. Its two parts are imported and started by their first use."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.groups.host import GroupHost
+from broker.groups.share.settings import Presets, safe_presets
 from broker.groups.share.state import SharedPartition
 from broker.node_context import NodeContext
 from broker.shares import calls
@@ -16,6 +18,9 @@ from metadata.image import Image
 if TYPE_CHECKING:
     from broker.shares.coordinator_driver import ShareCoordinatorDriver
     from broker.shares.leader import ShareLeader
+
+PRESETS_WAIT_S: Final = 5.0
+"""How long a view of a group's settings waits for the group's coordinator."""
 
 
 class Shares:
@@ -29,7 +34,7 @@ class Shares:
         serve = broker_calls.incoming.serve
         serve(calls.OpenShare, lambda call: self.coordinator.open(call))  # noqa: PLW0108 - the part starts at the call
         serve(calls.SaveShares, lambda call: self.coordinator.save(call))  # noqa: PLW0108 - as above
-        serve(calls.EnlistWorkers, lambda call: self.coordinator.enlist(call))  # noqa: PLW0108 - as above
+        serve(calls.EnlistWorkers, self._enlist)
         serve(calls.InspectShares, lambda call: self.leader.inspect(call))  # noqa: PLW0108 - as above
         serve(calls.DropShares, lambda call: self.leader.drop(call))  # noqa: PLW0108 - as above
         serve = broker_calls.records.incoming.serve
@@ -59,6 +64,24 @@ class Shares:
 
             self.running_coordinator = ShareCoordinatorDriver(self.context)
         return self.running_coordinator
+
+    async def presets_of(self, group_id: str, names: Collection[str], *, timeout_s: float = PRESETS_WAIT_S) -> Presets:
+        """Return a group's presets for a view of these settings, or of all if there are no `names`.
+
+        Raises RefusedError(COORDINATOR_NOT_AVAILABLE), because the defaults alone could be a wrong answer.
+        """
+        if names and safe_presets(group_id).keys().isdisjoint(names):
+            return {}
+        from broker.shares.presets import read_presets  # noqa: PLC0415 - few clusters are ever asked
+
+        return await read_presets(self.context, group_id, min(timeout_s, PRESETS_WAIT_S))
+
+    async def _enlist(self, call: calls.EnlistWorkers) -> Presets | None:
+        if call.topic_ids or call.presets is not None:
+            return await self.coordinator.enlist(call)
+        # Views of the settings of any group ask this, which must not start the coordinator's watch.
+        groups = self.context.groups
+        return self.coordinator.group(call.group_id).presets if groups.is_share_group(call.group_id) else None
 
     @property
     def troubles(self) -> tuple[QueueTrouble, ...]:

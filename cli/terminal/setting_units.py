@@ -1,6 +1,8 @@
 """Units for settings on the command line: `retention.ms=7d`, `retention.bytes=1GB`.
 
-The cluster and the nodes' files get plain numbers, which Kafka's tools read too.
+The cluster and the nodes' files get plain numbers, which Kafka's tools read too. A setting's declaration says whether
+its value is a number; the end of its name only says in which unit. Other values are passed on as they are, and so are
+those of unknown settings, which the cluster refuses with a similar name.
 """
 
 import click
@@ -9,12 +11,29 @@ from broker.configuration.units import without_unit
 
 
 def parse_setting(text: str) -> str:
-    """Convert the value of `key=value` to the key's unit: milliseconds for `*.ms`, bytes for `*.bytes`."""
+    """Convert the numbers in `key=value` to the key's unit: milliseconds for `*.ms`, bytes for `*.bytes`."""
     key, equals, value = (part.strip() for part in text.partition("="))
     if not equals or "${" in value:  # the node replaces a variable of a config provider
         return text
     try:
-        plain = without_unit(key, value)
+        plain = _without_units(key, value)
     except ValueError as error:
         raise click.BadParameter(f"{text}: expected {error}.") from None
     return text if plain == value else f"{key}={plain}"
+
+
+def _without_units(key: str, value: str) -> str:
+    # Most calls of these commands have no setting, and should start without the declarations.
+    from metadata.group_configs import GROUP_CONFIGS  # noqa: PLC0415 - see above
+    from metadata.topic_configs import TOPIC_CONFIGS, ConfigType  # noqa: PLC0415 - see above
+
+    declared = TOPIC_CONFIGS.get(key) or GROUP_CONFIGS.get(key)
+    if declared is None:
+        from broker.configuration.broker_configs import type_of  # noqa: PLC0415 - see above
+
+        kind = type_of(key)
+    elif declared.lists_numbers:
+        return ",".join(without_unit(key, part.strip()) for part in value.split(","))
+    else:
+        kind = declared.type
+    return without_unit(key, value) if kind in (ConfigType.INT, ConfigType.LONG) else value

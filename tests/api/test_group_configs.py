@@ -2,10 +2,18 @@
 
 from contextlib import closing
 
+import aiohttp
+
+from broker.shares import service
+from metadata.access.acls import Operation, ResourceType
+from metadata.access.scram import credentials_of
+from metadata.requests import AlterUserRequest
+from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.rights import CLOSED, allow, connect_as, set_acls
 from wire.errors import ErrorCode
-from wire.messages import ApiKey
+from wire.messages import ApiKey, alter_configs
 from wire.messages.config_resources import GROUP
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from wire.messages.incremental_alter_configs import (
@@ -17,6 +25,7 @@ from wire.messages.incremental_alter_configs import (
 from wire.messages.list_config_resources import ListConfigResourcesRequest
 
 SESSION, INTERVAL = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
+DEAD_LETTERS = "errors.deadletterqueue.topic.name"
 CONFIGS = f"{C}/groups/a%2Fb/configs"
 
 
@@ -48,3 +57,67 @@ async def test_both_listeners_change_and_show_the_same_settings(tmp_path):
             typo = await api("GET", f"{CONFIGS}/consumer.session.timeout")
             assert 404 == typo.status
             assert f"did you mean '{SESSION}'" in typo.body["message"]
+
+
+async def test_every_node_shows_the_presets_or_says_that_it_cannot(tmp_path, monkeypatch):
+    async with group_cluster(tmp_path, replicas=1) as api:
+        queue = await HttpQueue(api).create(share_isolation_level="read_uncommitted")
+        await queue.acquire()
+        coordinator_id = api.coordinator(queue.name)
+        other_id, path = coordinator_id % 3 + 1, f"{C}/groups/{queue.name}/configs"
+        in_force = (await queue.described())["settings"]
+        listed = {row["name"]: row for row in (await api("GET", path, node=other_id)).body["data"]}
+        assert in_force == {name: listed[name]["value"] for name in in_force}
+        assert "PRESET_CONFIG" == listed[DEAD_LETTERS]["source"]
+        overridden = [synonym["source"] for synonym in listed["share.isolation.level"]["synonyms"]]
+        assert ["DYNAMIC_GROUP_CONFIG", "PRESET_CONFIG", "DEFAULT_CONFIG"] == overridden
+        with closing(await RawClient.connect(api.cluster.members[other_id].clients.port)) as kafka:
+            request = DescribeConfigsRequest([DescribeConfigsResource(GROUP, queue.name, list(in_force))])
+            [result] = (await kafka.ask(ApiKey.DESCRIBE_CONFIGS, request)).results
+            assert in_force == {config.name: config.value for config in result.configs}
+
+            await api.cluster.members[coordinator_id].stop()
+            monkeypatch.setattr(service, "PRESETS_WAIT_S", 0.1)
+            [result] = (await kafka.ask(ApiKey.DESCRIBE_CONFIGS, request)).results
+            assert ErrorCode.COORDINATOR_NOT_AVAILABLE == result.error_code
+        assert 503 == (await api("GET", path, node=other_id)).status
+        assert 200 == (await api("GET", f"{path}/{SESSION}", node=other_id)).status
+
+
+async def test_naming_a_topic_for_dead_letters_needs_the_right_to_write_it_on_every_way(tmp_path):
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        node, path = api.cluster.running_nodes[0], f"{C}/groups/own/configs"
+        await node.admin(AlterUserRequest(name="eve", credentials=credentials_of("password", salt=b"s")), timeout_s=30)
+        eve = {"Authorization": aiohttp.encode_basic_auth("eve", "password")}
+        configures = allow("eve", Operation.ALTER_CONFIGS, ResourceType.GROUP, "own")
+        with closing(await connect_as(api.cluster.nodes[0].clients, "eve")) as kafka:
+
+            async def outcomes(topic):
+                """What each way answers, with 0 for a success."""
+                changes = {"data": [{"name": DEAD_LETTERS, "value": topic}]}
+                answers = [
+                    await api("PUT", f"{path}/{DEAD_LETTERS}", json={"value": topic}, headers=eve),
+                    await api("POST", f"{path}:alter", json=changes, headers=eve),
+                    await api("POST", f"{C}/group-configs:alter", json=changes | {"group_id": "own"}, headers=eve),
+                ]
+                changed = AlterConfigsResource(GROUP, "own", [AlterableConfig(DEAD_LETTERS, SET, topic)])
+                replaced = alter_configs.AlterConfigsResource(
+                    GROUP, "own", [alter_configs.AlterableConfig(DEAD_LETTERS, topic)]
+                )
+                responses = [
+                    await kafka.ask(ApiKey.INCREMENTAL_ALTER_CONFIGS, IncrementalAlterConfigsRequest([changed])),
+                    await kafka.ask(ApiKey.ALTER_CONFIGS, alter_configs.AlterConfigsRequest([replaced])),
+                ]
+                statuses = [0 if answer.status == 204 else answer.status for answer in answers]
+                return statuses + [response.responses[0].error_code for response in responses]
+
+            allowed, refused = [0] * 5, [403] * 3 + [ErrorCode.TOPIC_AUTHORIZATION_FAILED] * 2
+            await set_acls(node, configures)
+            assert refused == await outcomes("dlq.billing") == await outcomes(" dlq.billing ")
+            assert "own" not in node.image.group_configs
+            assert allowed == await outcomes("dlq.own") == await outcomes("")
+            await set_acls(node, configures, allow("eve", Operation.WRITE, ResourceType.TOPIC, "dlq.billing"))
+            assert allowed == await outcomes("dlq.billing")
+            await set_acls(node, configures)
+            assert allowed == await outcomes("dlq.billing"), "it is stored already"
+            assert refused == await outcomes("dlq.other")

@@ -17,6 +17,8 @@ class Place(Enum):
     """In the `offsets` that a body may have: the handler calls `Rights.check_offsets`."""
     CREATED = auto()
     """The request may create one on its way: the handler calls `Rights.check_creation` then."""
+    DEAD_LETTERS = auto()
+    """A setting in the body may name the topic of a group's dead letters: the handler calls `Rights.require` then."""
     ANSWER = auto()
     """The request names none: the handler leaves out what `Rights.may_see` hides."""
     SUBJECT = auto()
@@ -83,6 +85,7 @@ SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER, 
 DESCRIBE_GROUP: Final = (group(Operation.DESCRIBE),)
 SEE_OFFSETS: Final = (*DESCRIBE_GROUP, *SEE_TOPICS)
 SEE_LAGS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER), *SEE_TOPICS)
+NAME_DEAD_LETTERS: Final = topic(Operation.WRITE, Place.DEAD_LETTERS)
 JOIN_GROUP: Final = (group(Operation.READ),)
 READ_IN_GROUP: Final = (*JOIN_GROUP, topic(Operation.READ, Place.BODY))
 

@@ -82,7 +82,7 @@ class Rights:
 
         `are_named`: False if the client did not name them, and must not learn the names from the refusal.
         """
-        elsewhere = (Place.PATH, Place.OFFSETS, Place.CREATED)
+        elsewhere = (Place.PATH, Place.OFFSETS, Place.CREATED, Place.DEAD_LETTERS)
         needs = [need for need in self._needs if need.place not in elsewhere and need.resource_type is resource_type]
         assert needs, f"the route declares no need for a {resource_type.name} that its body names"
         for name in dict.fromkeys(names):

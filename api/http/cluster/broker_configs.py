@@ -76,7 +76,7 @@ class ClusterConfigs(ConfigRoutes[int]):
     def path(self, _: int, /) -> str:
         return "/broker-configs"
 
-    def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
+    async def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
         links, entries = Links(request), describe_cluster_wide(context_of(request).node.image.broker_configs)
         return [ClusterConfigData(**_fields(links, self.path(owner), entry)) for entry in entries]
 
@@ -100,7 +100,7 @@ class BrokerConfigs(ClusterConfigs):
     def path(self, owner: int, /) -> str:
         return f"/brokers/{owner}/configs"
 
-    def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
+    async def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
         links, node = Links(request), context_of(request).node
         entries = describe_broker(node.config, node.image.broker_configs)
         return [BrokerConfigData(broker_id=owner, **_fields(links, self.path(owner), entry)) for entry in entries]
@@ -143,7 +143,7 @@ async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigD
     """Return the settings of a broker, from it. Raises 503 if it does not answer."""
     node = context_of(request).node
     if broker.broker_id == node.broker_id:
-        return of_broker.settings(request, broker.broker_id)
+        return await of_broker.settings(request, broker.broker_id)
     path = f"/v3/clusters/{node.cluster_id}/brokers/{broker.broker_id}/configs"
     return _decoder.decode(await _relay(request, broker, path)).data
 

@@ -26,6 +26,7 @@ def _required(need: Need) -> str:
         Place.BODY: f"each {kind} that the request names",
         Place.OFFSETS: f"each {kind} in `offsets`",
         Place.CREATED: f"a {kind} that the request creates",
+        Place.DEAD_LETTERS: "a topic other than `dlq.GROUP` that the request names for dead letters",
         Place.SUBJECT: "the topic of the subject",
         Place.SCHEMA: "the topic of a subject that has the schema or refers to it",
         Place.ANY: f"any {kind}",

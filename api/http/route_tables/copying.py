@@ -5,6 +5,7 @@ from typing import Final
 from api.http.access.needs import (
     ALTER_CLUSTER,
     ALTER_TOPIC,
+    NAME_DEAD_LETTERS,
     READ_TOPIC,
     SEE_GROUPS,
     SEE_TOPIC_CONFIGS,
@@ -139,7 +140,7 @@ def _named_groups() -> list[Route]:
             "POST",
             CLUSTER + "/group-configs:alter",
             named_groups.post_configs,
-            needs=(group(Operation.ALTER_CONFIGS, Place.BODY),),
+            needs=(group(Operation.ALTER_CONFIGS, Place.BODY), NAME_DEAD_LETTERS),
             name="updateKraftNamedGroupConfigs",
             summary="Do `configs:alter` for the group that the body names, whose name may be too long for a path.",
             body=named_groups.NamedConfigChanges,

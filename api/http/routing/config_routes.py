@@ -50,7 +50,7 @@ class ConfigRoutes(ABC, Generic[Owner]):
         """Return the path of the resource's settings, relative to the cluster."""
 
     @abstractmethod
-    def settings(self, request: web.Request, owner: Owner) -> Sequence[ConfigData]:
+    async def settings(self, request: web.Request, owner: Owner) -> Sequence[ConfigData]:
         """Return the resource's settings as the client gets them."""
 
     @abstractmethod
@@ -59,11 +59,12 @@ class ConfigRoutes(ABC, Generic[Owner]):
 
     async def list_configs(self, request: web.Request) -> web.Response:
         owner = await self.owner(request)
-        return json_reply(Links(request).list_of(self.listing, self.path(owner), self.settings(request, owner)))
+        settings = await self.settings(request, owner)
+        return json_reply(Links(request).list_of(self.listing, self.path(owner), settings))
 
     async def get_config(self, request: web.Request) -> web.Response:
         owner, name = await self.owner(request), self._name(request)
-        for setting in self.settings(request, owner):
+        for setting in await self.settings(request, owner):
             if setting.name == name:
                 return json_reply(setting)
         raise ApiError(404, NOT_FOUND, f"{self.missing_text(owner)} {name[:SHOWN_MAX]!r}")

@@ -7,13 +7,12 @@ from api.http.access.rights import client_rights
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, OTHER_PROTOCOL
 from api.http.routing.context import Context
-from broker.groups.share.settings import Presets, presets_for_http
+from broker.groups.share.settings import Presets, safe_presets
 from broker.shares.calls import EnlistWorkers
-from metadata.group_configs import DEAD_LETTER_TOPIC
+from broker.shares.presets import dead_letter_creation
 from metadata.image import Topic
-from metadata.requests import ConfigChange, CreateTopicRequest
+from metadata.requests import CreateTopicRequest
 from metadata.topic_configs import TAKES_DEAD_LETTERS
-from metadata.topic_names import check_name
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -29,35 +28,26 @@ async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Pr
     try:
         presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, None))
         if presets is None:
-            wanted = presets_for_http(group_id)
-            name = wanted[DEAD_LETTER_TOPIC]
-            if node.image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC, name) == name:
-                await _make_dead_letter_topic(context, group_id, name)
-            presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, wanted))
+            if (creation := dead_letter_creation(node.image, group_id)) is not None:
+                await _make_dead_letter_topic(context, group_id, creation)
+            presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, safe_presets(group_id)))
     except RefusedError as refused:
         if refused.code is ErrorCode.GROUP_ID_NOT_FOUND:
             raise ApiError(409, OTHER_PROTOCOL, refused.message) from None
+        if refused.code is ErrorCode.INVALID_GROUP_ID:
+            raise bad_request(refused.message) from None
         raise
     assert presets is not None
     return presets
 
 
-async def _make_dead_letter_topic(context: Context, group_id: str, name: str) -> None:
-    try:
-        check_name(name)
-    except RefusedError as refused:
-        message = (
-            f"the group's dead letters need a topic, but {refused.message}: choose another name for the group, or set "
-            f"its {DEAD_LETTER_TOPIC}"
-        )
-        raise bad_request(message) from None
+async def _make_dead_letter_topic(context: Context, group_id: str, creation: CreateTopicRequest) -> None:
+    name = creation.name
     if context.node.image.topic(name) is None:
         client_rights().check_creation(name)
-        configs = ConfigChange(name="retention.ms", value="-1"), ConfigChange(name=TAKES_DEAD_LETTERS, value="true")
-        own = ConfigChange(name="retention.bytes", value="-1"), ConfigChange(name="cleanup.policy", value="delete")
         try:
             with changing_partitions(1):
-                await context.admin(CreateTopicRequest(name=name, partitions_count=1, configs=(*configs, *own)))
+                await context.admin(creation)
         except RefusedError as refused:
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise

@@ -13,7 +13,7 @@ from api.http.protocol.replies import no_content
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declared_input import parse_json_body
 from broker.access.audit import REQUESTER
-from broker.groups.share.settings import presets_for_http
+from broker.groups.share.settings import safe_presets
 from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange
 from broker.steps import collect
 from metadata.group_configs import SHARE_DELIVERIES_MAX, SHARE_UNFINISHED_MAX
@@ -73,7 +73,7 @@ async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> w
         find_topic_partition(context, one.topic_name, one.partition_id)
         return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), _state(one)
 
-    presets = None if wanted.has_presets is None else presets_for_http(group_id) if wanted.has_presets else {}
+    presets = None if wanted.has_presets is None else safe_presets(group_id) if wanted.has_presets else {}
     if states := dict(await collect(map(entry, wanted.partitions))):
         with share_errors(group_id, creates=True):
             await context.node.shares.coordinator.restore(

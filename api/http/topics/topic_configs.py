@@ -59,7 +59,7 @@ class TopicConfigs(ConfigRoutes[Topic]):
     def path(self, owner: Topic, /) -> str:
         return f"/topics/{owner.name}/configs"
 
-    def settings(self, request: web.Request, owner: Topic) -> list[TopicConfigData]:
+    async def settings(self, request: web.Request, owner: Topic) -> list[TopicConfigData]:
         links, node, path = Links(request), context_of(request).node, self.path(owner)
         entries = describe(owner.configs, node.config.topic_defaults, dynamic_topic_defaults(node.image.broker_configs))
         return [
@@ -93,7 +93,7 @@ async def list_all_configs(request: web.Request) -> web.Response:
     topics.sort(key=lambda topic: topic.name)
     data: list[TopicConfigData] = []
     for topic in topics[:limit]:
-        data += of_topic.settings(request, topic)
+        data += await of_topic.settings(request, topic)
         await asyncio.sleep(0)  # other requests go on between two topics
     path = "/topics/-/configs"
     following = next_path(path, request, topics[limit - 1].name) if len(topics) > limit else None

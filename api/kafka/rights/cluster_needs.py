@@ -1,6 +1,6 @@
 """The rights for the APIs of brokers and configs: on the topic or group that has the configs, else on the cluster."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from msgspec import structs
@@ -9,6 +9,7 @@ from api.kafka.rights.metadata_needs import cluster_operations
 from api.kafka.rights.needs import Needs, Remainder, Verdict, divide, without
 from api.kafka.rights.rights import Rights
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
+from metadata.group_configs import topic_to_write
 from wire.errors import RefusedError
 from wire.messages import config_resources
 from wire.messages.alter_client_quotas import (
@@ -38,6 +39,8 @@ from wire.messages.elect_leaders import (
     PartitionResult,
     ReplicaElectionResult,
 )
+from wire.messages.incremental_alter_configs import DELETE
+from wire.messages.incremental_alter_configs import AlterableConfig as IncrementalChange
 from wire.messages.incremental_alter_configs import (
     AlterConfigsResourceResponse as IncrementalAlterConfigsResourceResponse,
 )
@@ -76,7 +79,10 @@ def _configs(operation: Operation, answers: str, answer: Callable[[int, str | No
         if resource_type is None:
             return None  # the handler refuses unknown types
         name = CLUSTER_NAME if resource_type is ResourceType.CLUSTER else resource.resource_name
-        return rights.refusal(operation, resource_type, name)
+        refused = rights.refusal(operation, resource_type, name)
+        if refused is None and (operation, resource_type) == (Operation.ALTER_CONFIGS, ResourceType.GROUP):
+            return _dead_letters_refusal(rights, name, resource.configs)
+        return refused
 
     def needs(rights: Rights, _: int, request: Any) -> Remainder | None:
         allowed, refused = divide(request.resources, lambda resource: refusal(rights, resource))
@@ -86,6 +92,17 @@ def _configs(operation: Operation, answers: str, answer: Callable[[int, str | No
         return without(request, "resources", allowed, answers, refusals)
 
     return needs
+
+
+def _dead_letters_refusal(rights: Rights, group_id: str, changes: Iterable[Any]) -> RefusedError | None:
+    """Refuse changes of a group's configs that name a topic for dead letters which the client may not write."""
+    own = rights.image.group_configs.get(group_id, {})
+    for change in changes:
+        is_deleted = isinstance(change, IncrementalChange) and change.config_operation == DELETE
+        topic = topic_to_write(group_id, own, change.name, None if is_deleted else change.value)
+        if topic is not None and (refused := rights.refusal(Operation.WRITE, ResourceType.TOPIC, topic)) is not None:
+            return refused
+    return None
 
 
 describe_configs: Final[Needs] = _configs(Operation.DESCRIBE_CONFIGS, "results", DescribeConfigsResult)

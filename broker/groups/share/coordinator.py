@@ -18,7 +18,7 @@ from msgspec import structs
 from broker.coordination.effects import Call, Now
 from broker.groups.context import GroupContext
 from broker.groups.share.group import HTTP_IDLE_MS, Assigned, ShareGroup, ShareMember
-from broker.groups.share.settings import Presets
+from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
 from broker.groups.share.state import Opened, SavedShare, SharedPartition, ShareState
 from metadata.group_configs import SHARE_HEARTBEAT_INTERVAL
 from wire.decoding import TEXT_BYTES_MAX
@@ -122,6 +122,14 @@ class ShareCoordinator:
             raise RefusedError(ErrorCode.FENCED_MEMBER_EPOCH, reason)
         return self._update(group, member, request, now)
 
+    def would_get_presets(self, request: ShareGroupHeartbeatRequest) -> bool:
+        """Whether this heartbeat would begin its group with the presets. Raises as `heartbeat` does."""
+        if request.member_epoch != JOIN_EPOCH or not presets_are_for_all(self.context.image(), self.context.settings):
+            return False
+        _check_heartbeat(request, self.context.settings.member_metadata_bytes_max)
+        group = self._find(request.group_id)
+        return group is None or group.presets is None
+
     def _join(self, heartbeat: Heartbeat, now: Now) -> tuple[ShareGroup, ShareMember]:
         request, members_max = heartbeat.request, self.context.settings.members_max
         group = self._find_or_add(request.group_id, now)
@@ -129,7 +137,8 @@ class ShareCoordinator:
             reason = f"the share group has {members_max} members, which is group.max.size"
             raise RefusedError(ErrorCode.GROUP_MAX_SIZE_REACHED, reason)
         if group.presets is None:
-            group.set_presets({})
+            is_for_all = presets_are_for_all(self.context.image(), self.context.settings)
+            group.set_presets(safe_presets(group.group_id) if is_for_all else {})
             self.unstarted[group.group_id] = None
         return group, group.new_member(request.member_id, heartbeat.client_id, heartbeat.client_host)
 

@@ -5,11 +5,14 @@ from typing import Final, NamedTuple
 
 from broker.configuration.part_settings import GroupSettings
 from metadata import group_configs as keys
+from metadata.broker_settings import CLUSTER_WIDE, PRESETS_FOR_ALL
 from metadata.group_configs import DEAD_LETTER_PREFIX, GROUP_CONFIGS, parse_start
+from metadata.image import Image
 
 Presets = dict[str, str]
-"""Settings that are stored with a group. They are empty if a member of Kafka's protocol came before any HTTP worker."""
-DELAYS_OF_HTTP_WORKERS: Final = "1000,10000,60000,300000"
+"""Settings that are stored with a group when its first worker comes. They are empty if that is a member of Kafka's
+protocol, unless `presets_are_for_all`."""
+PRESET_DELAYS: Final = "1000,10000,60000,300000"
 
 
 class ShareSettings(NamedTuple):
@@ -28,15 +31,21 @@ class ShareSettings(NamedTuple):
     copies_record: bool
 
 
-def presets_for_http(group_id: str) -> Presets:
-    """The presets of a group that an HTTP worker begins: a queue that loses no job."""
+def safe_presets(group_id: str) -> Presets:
+    """Return the presets of a queue that loses no job."""
     return {
         keys.SHARE_START: "earliest",
         keys.SHARE_ISOLATION: "read_committed",
-        keys.SHARE_DELAYS: DELAYS_OF_HTTP_WORKERS,
+        keys.SHARE_DELAYS: PRESET_DELAYS,
         keys.DEAD_LETTER_TOPIC: DEAD_LETTER_PREFIX + group_id,
         keys.DEAD_LETTER_COPY: "true",
     }
+
+
+def presets_are_for_all(image: Image, node: GroupSettings) -> bool:
+    """Whether a group that a Kafka client begins gets the presets too."""
+    dynamic = image.broker_configs.get(CLUSTER_WIDE, {}).get(PRESETS_FOR_ALL)
+    return node.share_presets_for_all if dynamic is None else dynamic == "true"
 
 
 def values_in_force(own: Mapping[str, str], presets: Presets | None, node: GroupSettings) -> dict[str, str]:

@@ -224,7 +224,8 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
 @every_route
 async def test_each_right_that_is_denied_is_missed(world, route):
     await world.restore(route)
-    for need in (need for need in route.needs if need.place is not Place.CREATED):  # test_queues.py has that
+    conditional = Place.CREATED, Place.DEAD_LETTERS  # test_queues.py and test_group_configs.py have these
+    for need in (need for need in route.needs if need.place not in conditional):
         await set_acls(world.node, *map(acl_of, route.needs), acl_of(need, deny))
         answer = await world.ask(route, ALICE)
         assert is_without(answer, need), (need, answer)

@@ -139,6 +139,29 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
     ]
 
 
+async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
+    earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
+    await join(earlier)
+    setting = f"{C}/broker-configs/group.share.presets.enable"
+    assert 204 == (await node("PUT", setting, json={"value": True})).status
+    try:
+        announced = await node("GET", f"{C}/groups/{queue.name}/configs/share.auto.offset.reset")
+        assert "earliest" == announced.body["value"]
+        member = await join(queue)
+        await join(earlier, "second")
+        request = ShareGroupHeartbeatRequest("no topic's name", "m", 0, None, [queue.name])
+        refusal = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)
+        assert ErrorCode.INVALID_GROUP_ID == refusal.error_code
+    finally:
+        await node("DELETE", setting)
+    assert {0: 1} == await member.fetch()
+    assert ErrorCode.NONE == await member.acknowledge((0, 0, REJECT))
+    await queue.described(dead_count=1)
+    assert ["old"] == await node.values(f"dlq.{queue.name}")
+    assert {} == (await earlier.described())["presets"]
+    assert node.cluster.running_nodes[0].image.topic(f"dlq.{earlier.name}") is None
+
+
 async def test_a_group_may_start_some_time_back(node):
     queue, broker = (
         await HttpQueue(node).create(share_auto_offset_reset="by_duration:PT1H"),

@@ -29,7 +29,7 @@ def test_every_setting_is_described_and_only_dynamic_ones_are_writable(config):
     ("name", "value", "kind"),
     [
         ("node.id", "3", ConfigType.INT),
-        ("controller.quorum.voters", "3@[::1]:9", ConfigType.STRING),
+        ("controller.quorum.voters", "3@[::1]:9", ConfigType.LIST),
         ("process.roles", "broker,controller", ConfigType.LIST),
         ("http.listeners", "http://127.0.0.1:8082", ConfigType.LIST),
         ("auto.create.topics.enable", "false", ConfigType.BOOLEAN),

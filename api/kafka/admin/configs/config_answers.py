@@ -15,6 +15,7 @@ _SOURCES: Final = {
     ConfigSource.DEFAULT: 5,
     ConfigSource.LOGGER: 6,
     ConfigSource.GROUP: 8,
+    ConfigSource.PRESET: 8,  # Kafka has no number for it. It is stored with the group, and its synonym marks it.
 }
 _TYPES: Final = {
     ConfigType.BOOLEAN: 1,

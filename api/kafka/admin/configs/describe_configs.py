@@ -2,19 +2,22 @@
 
 1: sources and synonyms. 2: unchanged. 3: types and documentation (KIP-569). 4: flexible.
 
-Any broker describes topics and groups. Clients ask each broker for its own configs; the empty name selects those set
-for all brokers. The only logger is `root`. Client metrics have no configs.
+Any broker describes topics and groups; for the presets of a share group it asks the coordinator. Clients ask each
+broker for its own configs; the empty name selects those set for all brokers. The only logger is `root`. Client metrics
+have no configs.
 """
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Iterable, Mapping
 
-from api.kafka.admin.admin_calls import AdminCall, failure_of, topic_by_name
+from api.kafka.admin.admin_calls import AdminCall, Failure, failure_of, topic_by_name
 from api.kafka.admin.configs.config_answers import broker_config, logger_config, topic_config
 from api.kafka.admin.configs.config_resources import own_broker_id
 from api.kafka.context import Caller
 from broker.configuration.broker_configs import describe_broker, describe_cluster_wide
 from broker.configuration.config_warnings import warning_of
 from broker.configuration.group_configs import describe_group
+from broker.now_or_later import NowOrLater
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults
 from metadata.topic_configs import describe
 from wire.errors import ErrorCode, RefusedError
@@ -31,17 +34,38 @@ from wire.messages.headers import RequestHeader
 Results = Iterable[DescribeConfigsResourceResult]
 
 
-def handle(caller: Caller, _: RequestHeader, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
+def handle(caller: Caller, _: RequestHeader, request: DescribeConfigsRequest) -> NowOrLater[DescribeConfigsResponse]:
     call = AdminCall(caller)
-    return DescribeConfigsResponse(results=[_describe(call, request, resource) for resource in request.resources])
+    if any(resource.resource_type == config_resources.GROUP for resource in request.resources):
+        return asyncio.ensure_future(_describe_with_presets(call, request))
+    return DescribeConfigsResponse(results=[_describe(call, request, resource, {}) for resource in request.resources])
+
+
+async def _describe_with_presets(call: AdminCall, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
+    async def describe_resource(resource: DescribeConfigsResource) -> DescribeConfigsResult:
+        presets: Mapping[str, str] = {}
+        if resource.resource_type == config_resources.GROUP:
+            names = resource.configuration_keys or ()
+            presets = await call.node.shares.presets_of(resource.resource_name, names, timeout_s=call.left_s)
+        return _describe(call, request, resource, presets)
+
+    results = await call.each(request.resources, describe_resource)
+    return DescribeConfigsResponse(
+        results=[
+            DescribeConfigsResult(result.code, result.message, resource.resource_type, resource.resource_name)
+            if isinstance(result, Failure)
+            else result
+            for resource, result in zip(request.resources, results, strict=True)
+        ]
+    )
 
 
 def _describe(
-    call: AdminCall, request: DescribeConfigsRequest, resource: DescribeConfigsResource
+    call: AdminCall, request: DescribeConfigsRequest, resource: DescribeConfigsResource, presets: Mapping[str, str]
 ) -> DescribeConfigsResult:
     kind, name = resource.resource_type, resource.resource_name
     try:
-        found = _settings(call, request, kind, name)
+        found = _settings(call, request, kind, name, presets)
     except RefusedError as refused:
         failure = failure_of(refused)
         return DescribeConfigsResult(failure.code, failure.message, kind, name)
@@ -49,7 +73,9 @@ def _describe(
     return DescribeConfigsResult(0, None, kind, name, [one for one in found if not keys or one.name in keys])
 
 
-def _settings(call: AdminCall, request: DescribeConfigsRequest, kind: int, name: str) -> Results:
+def _settings(
+    call: AdminCall, request: DescribeConfigsRequest, kind: int, name: str, presets: Mapping[str, str]
+) -> Results:
     with_synonyms, with_documentation = request.include_synonyms, request.include_documentation
     node = call.node
     match kind:
@@ -82,7 +108,7 @@ def _settings(call: AdminCall, request: DescribeConfigsRequest, kind: int, name:
                 raise RefusedError(ErrorCode.INVALID_REQUEST, "settings belong to one group: name it")
             return [
                 topic_config(entry, None, with_synonyms=with_synonyms, with_documentation=with_documentation)
-                for entry in describe_group(name, node.config, node.image)
+                for entry in describe_group(name, presets, node.config, node.image)
             ]
         case config_resources.CLIENT_METRICS:
             return []

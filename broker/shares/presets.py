@@ -1,0 +1,97 @@
+"""What a share group's presets need outside of its coordinator: the topic of dead letters, and a way to read them."""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from broker.errors import OutcomeUnknownError
+from broker.event_log import logger
+from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
+from broker.node_context import NodeContext
+from broker.shares.calls import EnlistWorkers
+from broker.shares.context import ShareContext
+from kraft.background.backoff import Backoff
+from metadata.group_configs import DEAD_LETTER_TOPIC
+from metadata.image import OPERATIONS_METADATA_VERSION, Image
+from metadata.requests import ConfigChange, CreateTopicRequest
+from metadata.topic_configs import TAKES_DEAD_LETTERS
+from metadata.topic_names import check_name
+from wire.errors import ErrorCode, RefusedError
+
+CREATE_TIMEOUT_S: Final = 5.0
+FIRST_PAUSE_S: Final = 0.05
+LONGEST_PAUSE_S: Final = 0.5
+_TOPIC_CONFIGS: Final = {
+    "retention.ms": "-1",
+    TAKES_DEAD_LETTERS: "true",
+    "retention.bytes": "-1",
+    "cleanup.policy": "delete",
+}
+_WITHOUT_CONTROLLER: Final = (ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
+
+
+def dead_letter_creation(image: Image, group_id: str) -> CreateTopicRequest | None:
+    """Return the request that creates `dlq.GROUP`; None if the group's own setting names another topic, or none.
+
+    Raises RefusedError(INVALID_GROUP_ID) if no topic can have that name.
+    """
+    name = safe_presets(group_id)[DEAD_LETTER_TOPIC]
+    if image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC, name) != name:
+        return None
+    try:
+        check_name(name)
+    except RefusedError as refused:
+        message = (
+            f"the group's dead letters need a topic, but {refused.message}: choose another name for the group, or set "
+            f"its {DEAD_LETTER_TOPIC}"
+        )
+        raise RefusedError(ErrorCode.INVALID_GROUP_ID, message) from None
+    configs = tuple(ConfigChange(name=key, value=value) for key, value in _TOPIC_CONFIGS.items())
+    return CreateTopicRequest(name=name, partitions_count=1, configs=configs)
+
+
+async def make_dead_letter_topic(node: NodeContext, group_id: str) -> None:
+    """Create `dlq.GROUP` for a group that a Kafka client begins; raises RefusedError with a code for its heartbeat.
+
+    The client needs no right for this, because it is the operator who has asked for the topic.
+    """
+    creation = dead_letter_creation(node.image, group_id)
+    if creation is None or node.image.topic(creation.name) is not None:
+        return
+    try:
+        await node.admin(creation, timeout_s=CREATE_TIMEOUT_S)
+    except (RefusedError, OutcomeUnknownError) as error:
+        if isinstance(error, OutcomeUnknownError) or error.code in _WITHOUT_CONTROLLER:
+            reason = f"topic {creation.name} can't be created yet: {error.message}"
+            raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason) from None
+        if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+            # The group may work all the same: its dead letters wait for the topic, and health says so.
+            logger().warning("topic of dead letters not created", topic=creation.name, reason=error.message)
+
+
+async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -> Presets:
+    """Return the presets that the group has, or that it will get whichever worker comes first.
+
+    Raises RefusedError(COORDINATOR_NOT_AVAILABLE) if the group's coordinator does not answer in time.
+    """
+    image, groups = context.node.image, context.groups
+    may_exist = groups.has_topic and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+    if may_exist and (stored := await _ask_coordinator(context, group_id, timeout_s)) is not None:
+        return stored
+    return safe_presets(group_id) if presets_are_for_all(image, groups.settings) else {}
+
+
+async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:
+    backoff, failure = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), "it does not answer"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    return await context.ask_coordinator(group_id, EnlistWorkers(group_id, [], None))
+                except (RefusedError, OutcomeUnknownError) as error:
+                    if error.code is ErrorCode.GROUP_ID_NOT_FOUND:  # release 0.2.0 says so of a group of another type
+                        return None
+                    failure = error.message
+                await backoff.pause()
+    reason = f"only the group's coordinator knows whether it has presets, and is not available ({failure}): try again"
+    raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
