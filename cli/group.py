@@ -1,5 +1,6 @@
 """`kraft group`: list, describe, configure, seek and delete groups."""
 
+import contextlib
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -12,6 +13,7 @@ from cli.client.configs import change_or_show
 from cli.client.deletion import delete_each
 from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.client.node_servers import add_nodes
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span
@@ -226,13 +228,17 @@ def _members(client: HttpClient, name: str, lags: Sequence[Mapping[str, Any]] | 
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 @click.option("-c", "--config", "settings", type=parse_setting, metavar="KEY=VALUE", multiple=True, help="Set a value.")
-@click.option("-d", "--delete", "deleted", metavar="KEY", multiple=True, help="Reset to the cluster's default.")
+@click.option("-d", "--delete", "deleted", metavar="KEY", multiple=True, help="Reset to the preset or the default.")
 def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
     """Show or change a group's settings, also before the group exists.
 
     \b
       kraft group config billing
       kraft group config billing -c consumer.session.timeout.ms=10s
+      kraft group config senders -c share.retry.delays.ms=1s,10s,5m
+
+    It shows the values in force. The SOURCE "dynamic group" means that the value was set here, and "preset" that the
+    queue got it with its first worker.
     """  # noqa: D301 - click's mark for "keep these lines"
     change_or_show(f"{CLUSTER}/groups/{segment(name)}/configs", f"group {name}", settings=settings, deleted=deleted)
 
@@ -259,8 +265,11 @@ _SEEK_COLUMNS: Final = (
     shell_complete=complete_topics,
     help="Only these topics, or partitions of a topic.  [default: all with committed offsets]",
 )
+@click.option("--queue", "is_queue", is_flag=True, help="Begin a new group as a queue of the topics of -t.")
 @click.option("--dry-run", is_flag=True, help="Show the new offsets without changing them.")
-def seek(*, name: str, to_text: str | None, shift: int | None, topics_text: tuple[str, ...], dry_run: bool) -> None:
+def seek(
+    *, name: str, to_text: str | None, shift: int | None, topics_text: tuple[str, ...], is_queue: bool, dry_run: bool
+) -> None:
     """Change a group's committed offsets. Its consumers must be stopped.
 
     \b
@@ -268,9 +277,13 @@ def seek(*, name: str, to_text: str | None, shift: int | None, topics_text: tupl
       kraft group seek billing --to @-1h -t orders
       kraft group seek billing --to 47 -t orders:0,2 --dry-run
       kraft group seek billing --by -100
+      kraft group seek senders --to end -t mails --queue
 
     Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset outside of a partition is
     replaced by the nearer end.
+
+    If the group does not exist, -t makes it a consumer group, which workers of a queue can't use. With --queue it
+    becomes a share group, whose workers start at these offsets.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, client = _start()
     if (to_text is None) == (shift is None):
@@ -278,15 +291,23 @@ def seek(*, name: str, to_text: str | None, shift: int | None, topics_text: tupl
     request: Row = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
-    path = f"{_path(name)}/offsets:reset"
-    found = client.send("POST", path, request, repeatable=shift is None)["data"]
-    rows = [without_links(one) for one in found]
+    path = f"{CLUSTER}/share-groups/{segment(name)}" if is_queue else _path(name)
+    answer = client.send("POST", f"{path}/offsets:reset", request, repeatable=shift is None)
+    rows = [without_links(offset) for offset in answer["data"]]
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _SEEK_COLUMNS, rows)
     if not rows:
         invocation.notice(f"Group {name} has no committed offsets there.")
     elif dry_run:
         invocation.notice("A dry run: nothing was changed.")
+    elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new
+        _advise_queue(invocation, client, name)
+
+
+def _advise_queue(invocation: Invocation, client: HttpClient, name: str) -> None:
+    with contextlib.suppress(Failure):  # the offsets are set, so the command must not fail for a hint
+        if client.request("GET", _path(name), retry=False).document()["type"] != SHARE:
+            invocation.notice(f"{printable(name)} is a consumer group. For a queue, delete it and seek with --queue.")
 
 
 def _parse_target(text: str) -> Row:

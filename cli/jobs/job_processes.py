@@ -39,7 +39,7 @@ class _Process(NamedTuple):
     parent_pid: int
     session_id: int
     start_ticks: int
-    """Tells the process from a later one with the same pid."""
+    """Distinguishes the process from a later one with the same pid."""
 
 
 def end_runs(runs: Collection[Run], grace_s: float = 0.0, must_hurry: Callable[[], bool] = lambda: False) -> list[int]:

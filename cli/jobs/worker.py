@@ -58,6 +58,8 @@ class Worker:
         self._slots = slots
         self._commands = Commands(arguments)
         self._running_count = 0
+        self._has_begun = False
+        """Whether the cluster has answered a request for jobs."""
         self._events: SimpleQueue[bool] = SimpleQueue()
         """For the main thread: True when a job has ended, False for a signal."""
         self._spare_clients: SimpleQueue[HttpClient] = SimpleQueue()
@@ -119,17 +121,33 @@ class Worker:
             elif (left_s := due_s - time.monotonic()) > 0:
                 self._count_ended(wait_s=left_s)
                 continue
-            answer = self._acquire(DRAIN_WAIT_MS if drains else WAIT_MS)
+            # The first request may create the group. It does not wait, so that advice on the settings comes at once.
+            answer = self._acquire(0 if not self._has_begun else DRAIN_WAIT_MS if drains else WAIT_MS)
             records = [] if answer is None else answer["records"]
             for record in records:
                 self._running_count += 1
                 threading.Thread(target=self._work, args=(record, answer and answer["lock_ms"] / 1000)).start()
+            if answer is not None and not self._has_begun:
+                self._has_begun = True
+                self._advise()
             if answer is not None and answer["last_delivery_waits"]:
                 pause_s, due_s = 2 * pause_s, time.monotonic() + pause_s
             must_be_alone = any(record["is_last_delivery"] for record in records)
             self._count_ended()
             if drains and answer is not None and not records and not self._running_count and self._is_drained():
                 return
+
+    def _advise(self) -> None:
+        """Name the settings of the group that will surprise the user."""
+        try:
+            settings = self._client.request("GET", self._path, retry=False).document()["settings"]
+        except Failure:
+            return  # the jobs matter more, and the next request for them meets the same failure if it lasts
+        if self._slots > 1 and settings["share.delivery.count.limit"] == "1":
+            self._invocation.notice(
+                f"kraft: -j {self._slots} runs one job at a time: with share.delivery.count.limit=1 every job is a "
+                "last delivery, which runs alone. Start more workers, or raise the limit with kraft group config."
+            )
 
     def _count_ended(self, *, wait_s: float = 0.0) -> None:
         """`wait_s`: how long to wait for the first event, at most `SIGNAL_S`."""

@@ -89,6 +89,23 @@ def test_a_group_continues_at_its_committed_offsets_and_shows_its_lag(cluster):
     assert [] == rows(cluster, "list", "--state", "stable")
 
 
+def test_seek_begins_a_queue_only_on_request(cluster):
+    make(cluster, "mails", "-p", "1")
+    cluster.run("produce", "mails", stdin=b"old\nnew\n")
+    seek = "group", "seek", "senders", "--to", "1", "-t", "mails"
+    assert "seek with --queue" in here(cluster, *seek)[2]
+    assert "not a share group" in here(cluster, *seek, "--queue")[2]
+    here(cluster, "group", "delete", "senders")
+    assert 0 == here(cluster, *seek, "--queue")[0]
+    assert b"new" == cluster.run("work", "mails", "-g", "senders", "--drain", "--", "cat")
+
+    changed = rows(cluster, "config", "senders", "-c", "share.retry.delays.ms=1000, 1s,2m")
+    shown = {row["name"]: (row["value"], row["source"]) for row in changed}
+    assert ("1000,1000,120000", "DYNAMIC_GROUP_CONFIG") == shown["share.retry.delays.ms"]
+    assert ("dlq.senders", "PRESET_CONFIG") == shown["errors.deadletterqueue.topic.name"]
+    assert "did you mean" in here(cluster, "group", "config", "senders", "-c", "share.retry.delay.ms=1,2")[2]
+
+
 def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     make(cluster, "again", "-p", "2")
     cluster.run("produce", "again", "-p", "0", stdin=b"a\nb\nc\n")

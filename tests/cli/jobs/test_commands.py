@@ -18,7 +18,7 @@ ESCAPES = (
     f"timeout 60 {STUBBORN} &",  # another process group
     f"(setsid {STUBBORN} &);",  # another session, and no parent
     f"(env -i timeout 60 {STUBBORN} &);",  # no environment, and no parent
-    f"env -i setsid {STUBBORN} &",  # only its parent tells, which SIGTERM ends first
+    f"env -i setsid {STUBBORN} &",  # known only by its parent, which SIGTERM ends first
 )
 VALUE = {"type": "STRING", "data": "the value"}
 DOCUMENT = {"offset": 0, "timestamp": 0, "key": None, "value": VALUE, "headers": []}
@@ -44,7 +44,7 @@ def await_pids(count):
     deadline_s = time.monotonic() + 30
     while len(pids := Path("pids").read_text().split() if Path("pids").exists() else []) < count:
         assert time.monotonic() < deadline_s
-        time.sleep(0.02)
+        time.sleep(0.02)  # sleeps: the processes only write a file
     return pids
 
 

@@ -143,6 +143,12 @@ async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(
     assert ["cleaned", "again"] == lines(tmp_path / "log")
 
 
+async def test_a_worker_says_at_its_start_that_last_deliveries_run_alone(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create(share_delivery_count_limit=1)
+    async with worker(queue, tmp_path, "true", "-j", "4", "--drain") as process:
+        assert 1 == (await ended(process)).count("-j 4 runs one job at a time")
+
+
 @pytest.mark.long
 async def test_a_job_that_kills_its_worker_ends_alone_in_the_dead_letters(nodes, tmp_path):
     settings = {"share_record_lock_duration_ms": 1000, "share_delivery_count_limit": 3}
