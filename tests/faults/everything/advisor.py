@@ -28,6 +28,8 @@ EFFECT_S = 12.0
 RUNS_MAX = 3
 """A command may fail while a node starts, so it is useless only if its advice outlasts this many runs."""
 INTERRUPTED_SHARE = 0.4
+REFUSED = 4
+"""The exit code of a command that has changed nothing, because it conflicts with the cluster's state."""
 AFTERMATH_S = 5.0
 """How long the cluster may go on with the request of a command that was interrupted."""
 
@@ -57,6 +59,8 @@ class Advisor(Operator):
         self.journal = cluster.directory / "operator.log"
         self.reasons: dict[Node, list[str]] = {}
         """What each running node said at the last look."""
+        self.delete_topics: Callable[..., None] = lambda *topics: None
+        """The round sets this, since it knows what a deletion removes."""
         self._evidence = evidence
         self._chance = chance
         self._say = say
@@ -93,9 +97,16 @@ class Advisor(Operator):
         interruption = Interruption(0.01 * 100 ** self._chance.random(), strike) if is_drawn else None
         servers, began_s = at or ",".join(f"{node.host}:{node.port}" for node in self.running), time.monotonic()
         result = commands.run(servers, *words, journal=self.journal, interruption=interruption)
-        if DESTRUCTIVE.search(line := " ".join(words)):
+        if DESTRUCTIVE.search(line := " ".join(words)) and (is_hit or result.code != REFUSED):
             ended_s = time.monotonic() + AFTERMATH_S * bool(is_hit and result.code != 0)
-            self._evidence.steps.append(Step(line, began_s, ended_s, may_reuse_schema_ids="--unclean" in words))
+            self._evidence.steps.append(
+                Step(
+                    line,
+                    began_s,
+                    ended_s,
+                    may_reuse_schema_ids=not {"--unclean", "--without-schemas"}.isdisjoint(words),
+                )
+            )
         return result
 
     def complete(self, *words: str, may_be_interrupted: bool = False, was_interrupted: bool = False) -> Result:
@@ -103,7 +114,7 @@ class Advisor(Operator):
         results = [self.run(*words, may_be_interrupted=may_be_interrupted)]
         while not results[-1].is_done:
             # A command that was killed after its last request has done its work, and may refuse to do it again.
-            if (was_interrupted or (may_be_interrupted and len(results) > 1)) and results[-1].code == 4:
+            if (was_interrupted or (may_be_interrupted and len(results) > 1)) and results[-1].code == REFUSED:
                 break
             assert len(results) <= RUNS_MAX, f"kraft {' '.join(words)}: {results[-1]}"
             self.wait(lambda: all(node.is_ready() for node in self.running), "the nodes are ready", postpones="restore")
@@ -201,6 +212,19 @@ class Advisor(Operator):
                 stop(node)
                 node.start()
 
+    def _follow_refusal(self, words: list[str], refusal: Result, at: str) -> Result:
+        """A take-over refuses to give anything up unasked. It helps all the same if the way out that it names does."""
+        if deletion := re.search(r"`kraft topic delete ([^`]+)`", refusal.errors):
+            self._say(f"  it refuses, and advises {deletion[0]}")
+            self._evidence.counts["refusals that advise: kraft topic delete"] += 1
+            self.delete_topics(*deletion[1].split())
+            refusal = self.run(*words, at=at)
+        if refusal.code == REFUSED and "--without-schemas" in refusal.errors:
+            self._say("  it refuses, and advises --without-schemas")
+            self._evidence.counts["refusals that advise: --without-schemas"] += 1
+            return self.run(*words, "--without-schemas", at=at)
+        return refusal
+
     def _obey(self, command: str, node: Node, reason: str) -> None:
         if self._runs[command] == RUNS_MAX:
             self._evidence.advice.append(UselessAdvice(command, reason, str(self._answers[command])))
@@ -212,6 +236,8 @@ class Advisor(Operator):
         result = self.run(*words, at=at, may_be_interrupted=is_first and "--dry-run" not in words)
         if "--dry-run" in words and (line := re.search(r"To recover: (kraft .*)", result.output)):
             result = self.run(*shlex.split(line[1])[1:], at=at, may_be_interrupted=is_first)
+        if result.code == REFUSED:
+            result = self._follow_refusal(words, result, at)
         self._answers[command] = result
         self._runs[command] += result.code >= 0
         self._due_s[command] = time.monotonic() + (EFFECT_S if result.code == 0 else PATIENCE_S)

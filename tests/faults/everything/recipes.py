@@ -14,7 +14,7 @@ from uuid import uuid4
 from tests.faults.everything import commands
 from tests.faults.everything.clients import QUEUE, Group
 from tests.faults.everything.evidence import STATE, TOPICS
-from tests.faults.everything.world import AHEAD, GROUPS, WRITERS, World
+from tests.faults.everything.world import AHEAD, GROUPS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
 from tests.faults.operator import backups
@@ -232,13 +232,10 @@ def restore_topic(world: World) -> None:
     topic = world.chance.choice(TOPICS)
     world.backups.complete()
     world.go_on()
-    world.pause(WRITERS, QUEUE, *GROUPS)
-    with world.removing(is_total=True, needs_notice=False):
-        world.advisor.complete("topic", "delete", topic)
-        wait_until(lambda: not any(world.cluster.directory.glob(f"node-*/data/{topic}-*")), "the nodes delete it")
+    world.pause(QUEUE, *GROUPS)
+    world.delete_topics(topic)
     restore = ("restore", str(world.backups.url), "--topics", topic, "--checkpoint", str(world.backups.newest))
     with world.destructive("restore a topic"):
-        world.resume(WRITERS)
         if not world.advisor.run(*restore, may_be_interrupted=True).is_done:
             world.wait_ready()
             world.backups.attempt_while_restoring(topic)

@@ -62,6 +62,7 @@ class World:
         self.store = directory / STORE
         self.shared = Shared(self.nodes, self.evidence)
         self.advisor = Advisor(self.cluster, self.evidence, chance, say)
+        self.advisor.delete_topics = self.delete_topics
         self.copy: dict[Node, Path] = {}
         """The copies of the nodes' directories, once there are some."""
         self.is_copy_before_store = False
@@ -212,11 +213,27 @@ class World:
         before = records.texts_in(disks)
         yield
         if is_total:
-            before |= {text for send in self.evidence.sends for text in send.values}
-            before |= {got.text for got in self.evidence.deliveries}
-            before = before.union(*(texts_of(survey.logs) for survey in self.evidence.surveys))
+            before |= self._known_texts(TOPICS)
         removed = before - records.texts_in(disks) - texts_of(self.evidence.surveys[-1].logs)
         self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice))
+
+    def delete_topics(self, *topics: str) -> None:
+        """Of their records only those of the last survey must come back, since a checkpoint or a backup has them."""
+        self.pause(WRITERS)  # so that all their records are in the evidence
+        self.advisor.complete("topic", "delete", *topics)
+        removed = self._known_texts(topics) - texts_of(self.evidence.surveys[-1].logs)
+        self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice=False))
+        self.resume(WRITERS)
+
+    def _known_texts(self, topics: tuple[str, ...]) -> set[str]:
+        """The records of these topics that any client has sent or seen."""
+        evidence = self.evidence
+        places = [(send.partition, text) for send in evidence.sends for text in send.values]
+        places += [(got.partition, got.text) for got in evidence.deliveries]
+        places += [
+            (name, text) for survey in evidence.surveys for name, log in survey.logs.items() for text in log.values()
+        ]
+        return {text for partition, text in places if partition.startswith(topics)}
 
     # --- after a recipe -----------------------------------------------------------------------------------------------
 
