@@ -155,7 +155,10 @@ def _losses(facts: _Facts) -> Iterator[Violation]:
         removed = set().union(*(removal.texts for removal in removals))
         unknowable = set().union(*(removal.texts for removal in removals if not removal.needs_notice))
         unserved = _unserved(facts, survey)
-        deleted = [seen for seen in unserved if seen.text not in removed and seen.text not in survey.set_aside]
+        # Disks may have freed records whose upload a recovery forgets. Their files stay, and a notice must say so.
+        has_orphans = any("no reader gets their records" in notice for notice in survey.notices)
+        kept = survey.set_aside | survey.in_store if has_orphans else survey.set_aside
+        deleted = [seen for seen in unserved if seen.text not in removed and seen.text not in kept]
         yield from _report("deleted", f"neither served nor set aside after {survey.after}", deleted)
         unnoticed = [
             seen

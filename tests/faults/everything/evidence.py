@@ -76,6 +76,8 @@ class Survey:
     set_aside: frozenset[str] = frozenset()
     """The records in the folders that `kraft log dirs` lists as set aside or as cut tails."""
     notices: tuple[str, ...] = ()
+    in_store: frozenset[str] = frozenset()
+    """The records that the store has in any object."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,11 @@
 import base64
 import contextlib
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from archive.objects import decode_object
 from tests.faults import client as http
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything.evidence import PARTITIONS, TOPICS, Logs, key_of
@@ -80,7 +81,19 @@ def texts_in(folders: Iterable[Path]) -> set[str]:
         if segment.parent.name.startswith(TOPICS):
             # A running node may delete the file meanwhile, and the log of a killed one may have a torn end.
             with contextlib.suppress(FileNotFoundError, ValueError):
-                for content in whole_batches(segment.read_bytes()):
-                    batch = next(parse(content))
-                    texts.update(text_of(record.value) for record in batch.records if not batch.attributes & CONTROL)
+                texts.update(_texts_in_batches(segment.read_bytes()))
     return texts
+
+
+def texts_in_store(store: Path) -> set[str]:
+    """The records of all objects, whether a manifest names them or not."""
+    texts = set()
+    for path in store.glob("topics/*/*/*.batches"):
+        with contextlib.suppress(FileNotFoundError):  # the sweep has deleted it meanwhile
+            texts.update(_texts_in_batches(bytes(decode_object(path.read_bytes(), place=str(path)).batches)))
+    return texts
+
+
+def _texts_in_batches(content: bytes) -> Iterator[str]:
+    for batch in (next(parse(whole)) for whole in whole_batches(content)):
+        yield from (text_of(record.value) for record in batch.records if not batch.attributes & CONTROL)

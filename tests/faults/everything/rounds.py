@@ -98,7 +98,14 @@ class EverythingCampaign:
 
 
 def _come_late(world: World) -> None:
-    """The nodes are ready, but the operator has not read health yet: logs grow, and stopped groups start."""
+    """The nodes are ready, but the operator has not read health yet: machines fail, logs grow, and groups start."""
+    if world.chance.random() < 0.3:
+        victims = world.chance.sample(world.nodes, world.chance.choice((1, 1, len(world.nodes))))
+        for node in victims:
+            node.kill()
+        world.start(*victims)
+        world.evidence.counts["nodes killed before a recipe was finished"] += len(victims)
+        world.wait_ready()
     if world.chance.random() < 0.3:
         world.resume(AHEAD)
     if world.chance.random() < 0.8:

@@ -109,6 +109,10 @@ PLANTED = {
         {"surveys": [*clean().surveys, Survey("a while", 40, 41, served({0: KEPT, 1: CUT}))]},
     ),
     "a cut record is deleted": ("deleted", {"surveys": surveys(set_aside=frozenset())}),
+    "no notice names the file that alone has a record": (
+        "deleted",
+        {"surveys": surveys(set_aside=frozenset(), in_store=frozenset({CUT}))},
+    ),
     "no notice names a loss": ("unnoticed-loss", {"surveys": surveys(notices=("a group was moved back",))}),
     "no notice names what only lost disks had": (
         "unnoticed-loss",
@@ -150,6 +154,11 @@ def test_what_no_node_can_know_of_needs_neither_a_folder_nor_a_notice():
 
 def test_the_notice_of_set_aside_records_names_the_loss_too():
     assert [] == names_after(surveys=surveys(notices=("node 1 has set aside 0.1 MiB of records",)))
+
+
+def test_a_file_that_a_recovery_has_left_in_the_store_counts_as_set_aside_if_a_notice_names_it():
+    notices = (NOTICE, "the store has 2 files; no reader gets their records")
+    assert [] == names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({CUT}), notices=notices))
 
 
 def test_an_id_may_come_again_after_the_steps_that_the_manual_names():
