@@ -24,7 +24,7 @@ PLAIN_BYTES: Final = 4096
 PACKED_BYTES: Final = 24
 """This many bytes are copied and summed, or decompressed, in the time of one record."""
 
-_rest: Final = partial(time.sleep, REST_S)
+let_loop_run: Final = partial(time.sleep, REST_S)
 
 
 def weight_of_batch(batch: Buffer) -> int:
@@ -74,7 +74,7 @@ async def check_readable(buffer: Buffer) -> None:
     if _weight(buffer) <= LOOP_WEIGHT_MAX:
         _check_readable(buffer)
     else:
-        await asyncio.get_running_loop().run_in_executor(None, partial(_check_readable, buffer, rest=_rest))
+        await asyncio.get_running_loop().run_in_executor(None, partial(_check_readable, buffer, rest=let_loop_run))
 
 
 def _check_readable(buffer: Buffer, rest: Callable[[], object] = lambda: None) -> None:
@@ -89,6 +89,16 @@ async def check_if_long(buffer: Buffer, config: LogConfig, *, now_ms: int) -> Ch
     return await check_in_thread(buffer, config, now_ms=now_ms, reads_all=False)
 
 
+def is_quick_to_check(buffer: Buffer) -> bool:
+    """Whether the loop may read all records itself, also if no limit applies to their ratio of compression."""
+    weight = 0
+    for batch in iterate_batches(buffer):
+        weight += weight_of_batch(batch.buffer)
+        if weight > LOOP_WEIGHT_MAX or batch.attributes & CODEC_MASK:
+            return False
+    return True
+
+
 def _weight(buffer: Buffer) -> int:
     return sum(weight_of_batch(batch.buffer) for batch in iterate_batches(buffer))
 
@@ -96,5 +106,5 @@ def _weight(buffer: Buffer) -> int:
 def check_in_thread(
     buffer: Buffer, config: LogConfig, *, now_ms: int, reads_all: bool
 ) -> asyncio.Future[CheckedBatches]:
-    check = partial(check_append, buffer, config, now_ms=now_ms, reads_all=reads_all, rest=_rest)
+    check = partial(check_append, buffer, config, now_ms=now_ms, reads_all=reads_all, rest=let_loop_run)
     return asyncio.get_running_loop().run_in_executor(None, check)

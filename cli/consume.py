@@ -113,9 +113,8 @@ def consume(
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
     with printer:
         _print_all(invocation, consumers, printer, limit, ends=ends)
-    lost = [f"{consumer.lost_records} records of {consumer.topic}" for consumer in consumers if consumer.lost_records]
-    if lost:
-        raise Failure(f"{', '.join(lost)} are lost to disk damage; the rest was printed")
+    if skipped := [clause for consumer in consumers for clause in consumer.skipped.summaries(consumer.topic)]:
+        raise Failure(f"{', '.join(skipped)}; the rest was printed")
 
 
 def _decoded_records() -> "DecodedRecords":
@@ -196,8 +195,8 @@ def _print_group(
                 last_record_s = time.monotonic()
             elif invocation.timeout_s is not None and time.monotonic() - last_record_s >= invocation.timeout_s:
                 raise NoRecordFailure(f"no record came for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
-    if consumer.lost_records:
-        raise Failure(f"{consumer.lost_records} records are lost to disk damage; the rest was printed")
+    if skipped := consumer.skipped.summaries():
+        raise Failure(f"{', '.join(skipped)}; the rest was printed")
 
 
 def _interrupt(*_: object) -> None:

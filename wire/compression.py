@@ -25,8 +25,12 @@ class Compression(IntEnum):
     ZSTD = 4
 
 
-# A batch may grow 256-fold up to 64 MiB, a small one always to 8 MiB, and a large one always 16-fold. Real logs
-# compress 5 to 30-fold.
+class TooLargeError(RefusedError):
+    """INVALID_RECORD: the records decompress to more than the limit. They may well be valid."""
+
+
+# A producer's batch may grow 256-fold up to 64 MiB, a small one always to 8 MiB, and a large one always 16-fold.
+# Real logs compress 5 to 30-fold.
 RATIO_MAX: Final = 256
 RATIO_ALWAYS_ALLOWED: Final = 16
 DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -45,7 +49,7 @@ _LZ4_CONTENT_CHECKSUM: Final = 0x04
 
 
 def decompressed_bytes_cap(compressed_bytes: int) -> int:
-    """The limit of the decompressed size for this compressed size."""
+    """The limit of the decompressed size of a producer's batch with this compressed size."""
     by_ratio = max(DECOMPRESSED_BYTES_ALWAYS_ALLOWED, compressed_bytes * RATIO_MAX)
     return max(min(by_ratio, DECOMPRESSED_BYTES_MAX), compressed_bytes * RATIO_ALWAYS_ALLOWED)
 
@@ -89,6 +93,12 @@ def decompress(codec: Compression, data: bytes, *, decompressed_bytes_max: int |
         ) from error
 
 
+def decompress_stored(codec: Compression, data: bytes) -> bytes:
+    """As `decompress`, but up to 64 MiB at any ratio: a mirror or a restore brings what another broker has accepted."""
+    limit = max(DECOMPRESSED_BYTES_MAX, decompressed_bytes_cap(len(data)))
+    return decompress(codec, data, decompressed_bytes_max=limit)
+
+
 def check_lz4(data: bytes) -> None:
     """Raise RefusedError unless `data`, which decompresses, is what Kafka's clients read: one frame of independent
     blocks.
@@ -109,9 +119,9 @@ def check_lz4(data: bytes) -> None:
 
 
 def _too_large(codec: Compression, limit: int) -> RefusedError:
-    return RefusedError(
+    return TooLargeError(
         ErrorCode.INVALID_RECORD,
-        f"the records of the batch decompress ({codec.name.lower()}) to more than the allowed {limit} bytes",
+        f"the batch is too large: its records decompress ({codec.name.lower()}) to more than the allowed {limit} bytes",
     )
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from wire.compression import Compression, compress, decompress
+from wire.compression import Compression, compress, decompress, decompress_stored
 from wire.errors import ErrorCode, RefusedError
 from wire.records import (
     RECORDS_PER_BATCH_MAX,
@@ -184,17 +184,23 @@ class RecordBatch:
         view = memoryview(self.source)
         return bool(crc32c(view[self.position + ATTRIBUTES_AT : self.position + self.size_bytes]) == self.crc)
 
-    def records(self) -> list[Record]:
-        """Decompress and parse the records; raises RefusedError(INVALID_RECORD)."""
-        return self._parse(self.plain_records(), self.record_count)
+    def records(self, *, is_stored: bool = True) -> list[Record]:
+        """Decompress and parse the records; see `plain_records`."""
+        return self._parse(self.plain_records(is_stored=is_stored), self.record_count)
 
-    def record_runs(self, start_offset: int, count_max: int = RECORDS_PER_BATCH_MAX) -> Iterator[list[Record]]:
+    def record_runs(
+        self, start_offset: int, count_max: int = RECORDS_PER_BATCH_MAX, *, is_stored: bool = True
+    ) -> Iterator[list[Record]]:
         """As `records`, but a large batch in several lists.
 
         They have at least the first `count_max` records from `start_offset` on, and others only where that costs less.
         Raises TooManyHeadersError when it reaches such a record.
         """
-        data, count, skipped = self.plain_records(), self.record_count, start_offset - self.base_offset
+        data, count, skipped = (
+            self.plain_records(is_stored=is_stored),
+            self.record_count,
+            start_offset - self.base_offset,
+        )
         if (skipped > 0 or count_max < count) and (part := self._parse_part(data, skipped, count_max)) is not None:
             yield part
             return
@@ -209,11 +215,15 @@ class RecordBatch:
             last_offset = records[-1].offset if records else last_offset
             yield records
 
-    def plain_records(self) -> bytes:
-        """The encoded records, decompressed; raises RefusedError(INVALID_RECORD)."""
+    def plain_records(self, *, is_stored: bool = True) -> bytes:
+        """The encoded records, decompressed; raises RefusedError(INVALID_RECORD).
+
+        `is_stored` is False for a producer's batch before its append, which has a lower limit of size.
+        """
         data = bytes(memoryview(self.source)[self.position + HEADER_BYTES : self.position + self.size_bytes])
-        compression = self.compression
-        return decompress(compression, data) if compression else data
+        if not (compression := self.compression):
+            return data
+        return decompress_stored(compression, data) if is_stored else decompress(compression, data)
 
     def _parse_part(self, data: bytes, skipped: int, count_max: int) -> list[Record] | None:
         """None if the part is large or invalid: parsing all runs bounds the work, and finds the reason."""

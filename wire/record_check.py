@@ -10,9 +10,9 @@ Optimized as the parser in `wire.records`: common records inline, others field b
 from collections.abc import Callable
 from typing import Final
 
-from wire.compression import Compression, check_lz4, decompress
-from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError
-from wire.record_batch import RecordBatch
+from wire.compression import DECOMPRESSED_BYTES_MAX, Compression, TooLargeError, check_lz4, decompress
+from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
+from wire.record_batch import HEADER_BYTES, RecordBatch
 from wire.record_filter import sent_records
 from wire.records import RECORD_BYTES_MIN, TIMESTAMP_MAX, invalid, read_varint
 
@@ -46,6 +46,50 @@ def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[]
         raise invalid("the records end inside a record") from None
     if position != len(data):
         raise invalid(f"{len(data) - position} bytes remain after the last of {count} records")
+
+
+def malformed_reason(batch: RecordBatch, *, rest: Callable[[], object] = lambda: None) -> str | None:
+    """Why the records of a batch that another broker has stored are malformed; None if they are not.
+
+    Unlike a producer's batch, it may have offsets without a record. A batch that is too large to decompress passes
+    unread. Uncompressed records in `bytes` are not copied, however large they are.
+    """
+    try:
+        source, start, end = batch.source, batch.position + HEADER_BYTES, batch.position + batch.size_bytes
+        if isinstance(source, bytes) and not batch.compression:
+            _check_stored(batch, source, start, end, rest)
+        elif not batch.compression or end - start <= DECOMPRESSED_BYTES_MAX:
+            data = decompress(batch.compression, sent_records(batch), decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
+            _check_stored(batch, data, 0, len(data), rest)
+    except TooLargeError:
+        return None
+    except RefusedError as refused:
+        return refused.message
+    except IndexError:
+        return "the records end inside a record"
+    return None
+
+
+def _check_stored(batch: RecordBatch, data: bytes, position: int, end: int, rest: Callable[[], object]) -> None:
+    """Check the records, which must fill `data` from `position` to `end`; raises RefusedError and IndexError."""
+    count, former_delta = batch.record_count, -1
+    if count * RECORD_BYTES_MIN > end - position:
+        raise invalid(f"the batch announces {count} records in {end - position} bytes")
+    for first in range(0, count, STRIDE):
+        indexes = range(first, min(first + STRIDE, count))
+        if count == batch.last_offset_delta + 1:
+            position = _walk(data, position, indexes, 0)
+        else:
+            for index in indexes:
+                _, at = read_varint(data, read_varint(data, position)[1] + 1, bytes_max=10)
+                delta = read_varint(data, at)[0]
+                if not former_delta < delta <= batch.last_offset_delta:
+                    raise _unreadable(index, f"has an offset delta of {delta} after {former_delta}")
+                position, former_delta = _end_of_record(data, position, delta, index - delta), delta
+        if first:
+            rest()
+    if position != end:
+        raise invalid(f"the {count} records do not end where their batch does")
 
 
 def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:

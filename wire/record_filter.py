@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from operator import le
 from typing import Final, NamedTuple
 
-from wire.compression import compress, copy_bytes, decompress
+from wire.compression import compress, copy_bytes, decompress, decompress_stored
 from wire.record_batch import CODEC_MASK, HEADER_BYTES, RecordBatch, rebuild_batch
 from wire.records import RECORD_BYTES_MIN, invalid, read_varint, varint
 
@@ -49,9 +49,13 @@ def delete_horizon_ms(batch: RecordBatch) -> int | None:
 
 
 def uncompressed_records(batch: RecordBatch) -> bytes:
-    """The decompressed bytes of all records; raises RefusedError(INVALID_RECORD)."""
-    data = sent_records(batch)
-    return decompress(batch.compression, data) if batch.compression else data
+    """The decompressed bytes of all records of a stored batch; raises RefusedError(INVALID_RECORD)."""
+    return decompress_stored(batch.compression, sent_records(batch))
+
+
+def _produced_spans(batch: RecordBatch) -> list[RecordSpan]:
+    """The records of a producer's batch, which has a lower limit of size than a stored one."""
+    return record_spans(batch, decompress(batch.compression, sent_records(batch)))
 
 
 def sent_records(batch: RecordBatch) -> bytes:
@@ -62,14 +66,13 @@ def sent_records(batch: RecordBatch) -> bytes:
 
 def keyless_records(batch: RecordBatch) -> list[int]:
     """The indexes of the records without a key; raises RefusedError(INVALID_RECORD)."""
-    spans = record_spans(batch, uncompressed_records(batch))
-    return [index for index, span in enumerate(spans) if span.key is None]
+    return [index for index, span in enumerate(_produced_spans(batch)) if span.key is None]
 
 
 def record_timestamps(batch: RecordBatch) -> list[int]:
     """The timestamp of every record, in milliseconds; raises RefusedError(INVALID_RECORD)."""
     base_timestamp = batch.base_timestamp
-    return [base_timestamp + span.timestamp_delta for span in record_spans(batch, uncompressed_records(batch))]
+    return [base_timestamp + span.timestamp_delta for span in _produced_spans(batch)]
 
 
 def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:

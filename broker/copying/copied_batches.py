@@ -1,21 +1,27 @@
 """Appends to a topic with `mirror.source`, which keep the offsets that the batches have.
 
 Only committed records are copied, so a batch has no producer, and the log no foreign transaction (R5, M3). Offsets may
-be missing between batches. No limit of the topic on size or time applies: the source has accepted the records. The
-leader takes these appends only while the topic has the setting, and meanwhile no others (M2).
+be missing between batches. No limit of the topic on size or time applies: the source has accepted the records.
+Malformed ones are refused all the same, since they would stop consumers and compaction. The leader takes these appends
+only while the topic has the setting, and meanwhile no others (M2).
 """
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
+from broker.batch_checks import is_quick_to_check, let_loop_run
 from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batches, stamp
+from wire.record_check import malformed_reason
 from wire.records import invalid
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from broker.controller.producer_ids import ProducerIds
     from broker.replication.replica import Replica
 
@@ -24,8 +30,13 @@ WAIT_MS: Final = 10_000
 OFFSET_MAX: Final = 2**62
 
 
-def check_copied(buffer: Buffer, *, expected_offset: int) -> list[RecordBatch]:
-    """Return the batches of one append, which begin at `expected_offset` or later; raises RefusedError."""
+def check_copied(
+    buffer: Buffer, *, expected_offset: int, rest: Callable[[], object] = lambda: None
+) -> list[RecordBatch]:
+    """Return the batches of one append, which begin at `expected_offset` or later; raises RefusedError.
+
+    `rest`: see `check_records`.
+    """
     batches: list[RecordBatch] = []
     offset, size_bytes = expected_offset, 0
     for batch in iterate_batches(buffer):
@@ -39,6 +50,8 @@ def check_copied(buffer: Buffer, *, expected_offset: int) -> list[RecordBatch]:
             raise RefusedError(ErrorCode.CORRUPT_MESSAGE, f"the CRC of the batch at byte {batch.position} is wrong")
         if (reason := _invalid_reason(batch, offset, first_offset=batches[0].base_offset)) is not None:
             raise invalid(f"the batch at byte {batch.position} {reason}")
+        if (reason := malformed_reason(batch, rest=rest)) is not None:
+            raise invalid(f"the batch of offsets {batch.base_offset} to {batch.last_offset} is malformed: {reason}")
         offset, size_bytes = batch.next_offset, size_bytes + batch.size_bytes
     if size_bytes < len(buffer):
         raise RefusedError(ErrorCode.CORRUPT_MESSAGE, f"the batch at byte {size_bytes} is incomplete")
@@ -60,9 +73,11 @@ def _invalid_reason(batch: RecordBatch, offset: int, *, first_offset: int) -> st
 
 async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: int) -> int:
     """Return the log's end once the batches are committed; raises as `check_copied` and `Replica.append_copied`."""
-    buffer = bytearray(batches)
-    checked = check_copied(buffer, expected_offset=expected_offset)
-    return await replica.append_copied(buffer, checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
+    if is_quick_to_check(batches):
+        checked = check_copied(batches, expected_offset=expected_offset)
+    else:
+        checked = await asyncio.to_thread(check_copied, batches, expected_offset=expected_offset, rest=let_loop_run)
+    return await replica.append_copied(bytearray(batches), checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
 
 
 async def end_log_at(

@@ -63,7 +63,7 @@ def passes_at_once(client: SchemaClient, validation: Validation, batches: list[R
         for batch in batches:
             if _prefixes_pass(client, validation, batch):
                 continue
-            for records in batch.record_runs(batch.base_offset):
+            for records in batch.record_runs(batch.base_offset, is_stored=False):
                 left -= sum(map(len, map(_headers_of, records)))
                 if left < 0 or not _passes(client, validation, records):
                     return False
@@ -106,7 +106,7 @@ def _are_known(client: SchemaClient, validation: Validation, keys: set[SchemaKey
 
 
 def _records_in(batches: list[RecordBatch]) -> list[Record]:
-    return batches[0].records() if len(batches) == 1 else [record for batch in batches for record in batch.records()]
+    return [record for batch in batches for record in batch.records(is_stored=False)]
 
 
 def _schemas_in(records: list[Record], *, is_key: bool) -> set[SchemaKey | None]:

@@ -15,6 +15,7 @@ from archive.partition_files import PartitionFiles
 from broker.copying.append_limits import append_runs
 from broker.errors import ExpectedOffsetError
 from broker.transactions.batch_stamps import without_producers
+from cli.copying.malformed_batches import append_well_formed
 from cli.copying.partition_routes import PartitionWriter
 from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import CopyProgress
@@ -60,6 +61,10 @@ class PartitionRestore:
 
     async def _write_records(self, manifest: Manifest, progress: CopyProgress) -> None:
         """Prepare the next append while one is under way."""
+
+        def warn(text: str) -> None:
+            progress.warn(f"{self._name}: {text}")
+
         async with contextlib.aclosing(self._appends(manifest, progress)) as appends:
             batches = await anext(appends, None)
             if (
@@ -70,12 +75,12 @@ class PartitionRestore:
                 await self._writer.end_at(self._end_offset, start)
                 self._end_offset = start
             while batches is not None:
-                appending = asyncio.create_task(self._writer.append(self._end_offset, batches))
+                appending = asyncio.create_task(append_well_formed(self._writer, self._end_offset, batches, warn))
                 try:
                     await asyncio.sleep(0)
                     batches = await anext(appends, None)
                 finally:
-                    self._end_offset = await appending
+                    self._end_offset, _ = await appending
 
     async def _appends(self, manifest: Manifest, progress: CopyProgress) -> AsyncGenerator[bytearray, None]:
         offset = max(self._end_offset, self._copy.start_offset)

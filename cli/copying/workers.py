@@ -8,6 +8,8 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
+import click
+
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import current
 from cli.terminal.progress import StatusLine
@@ -86,3 +88,8 @@ class CopyProgress:
     def notice(self, text: str) -> None:
         self.line.clear()
         current().notice(text)
+
+    def warn(self, text: str) -> None:
+        """Printed also with --quiet."""
+        self.line.clear()
+        click.echo(f"kraft: {text}", err=True)

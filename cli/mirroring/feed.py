@@ -10,6 +10,7 @@ from typing import Final, Protocol
 from uuid import UUID
 
 from broker.errors import ExpectedOffsetError
+from cli.copying.malformed_batches import append_well_formed
 from cli.copying.partition_routes import PartitionReader, PartitionWriter
 from cli.mirroring.partition_mirror import Append, EndAt, Fingerprint, PartitionMirror, StartAt, StoppedError, Write
 from cli.mirroring.source import Leader, LedPartition
@@ -173,9 +174,9 @@ class PartitionFeed:
                 case None:
                     return False
                 case Append():
-                    await routes.append(mirror.end_offset, write.batches)
+                    _, left_out_count = await append_well_formed(routes, mirror.end_offset, write.batches, self._warn)
                     self._totals.size_bytes += len(write.batches)
-                    self._totals.records_count += write.records_count
+                    self._totals.records_count += write.records_count - left_out_count
                 case EndAt():
                     await routes.end_at(mirror.end_offset, write.end_offset)
                 case StartAt():
@@ -184,6 +185,9 @@ class PartitionFeed:
         mirror.on_written(write)
         self._totals.changed.set()
         return True
+
+    def _warn(self, text: str) -> None:
+        self._troubles.warn_once(f"{self.name}: {text}")
 
     def _next_write(self, mirror: PartitionMirror) -> Write | None:
         return mirror.next_write(evens_end_at=self.goal if self.evens_end else None)

@@ -3,7 +3,7 @@
 It begins at the end of the log here, and is replaced whenever that end is in doubt, so the mirror needs no state.
 Invariants:
 - M1: each offset between `end_offset` and `position` is in the queue, or has no committed record at the source, or was
-  reported as lost. Nothing is queued before the source has shown that it continues the copy.
+  reported as lost or malformed. Nothing is queued before the source has shown that it continues the copy.
 - M3: what is queued has no producer; the leader here stamps its own epoch.
 - M4: a group's offset is capped at `end_offset`, which all in-sync replicas have.
 """
@@ -19,6 +19,7 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.messages.fetch import PartitionData
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
+from wire.record_check import malformed_reason
 from wire.record_filter import delete_horizon_ms
 
 JOINED_BYTES_MAX: Final = 2 << 20
@@ -159,7 +160,8 @@ class PartitionMirror:
             return False
         if theirs.base_offset < last.next_offset and theirs.record_count:  # else compaction has removed it
             is_committed = any(one.position == theirs.position for one in committed)
-            if not (_is_same(last, Fingerprint.of(theirs)) if is_committed else last.is_marker):
+            is_left_out = not is_committed or (last.is_marker and malformed_reason(theirs) is not None)
+            if not (last.is_marker if is_left_out else _is_same(last, Fingerprint.of(theirs))):
                 raise self._diverged(
                     f"has other records than were copied, from offset {last.base_offset} or earlier on"
                 )

@@ -56,6 +56,12 @@ class Troubles:
             self._said.add(text)
             self._notice(text)
 
+    def warn_once(self, text: str) -> None:
+        """For what can change the records that a group gets: it is printed also with --quiet."""
+        if text not in self._said:
+            self._said.add(text)
+            self._warn(text)
+
     def show(self, *, is_last: bool = False) -> None:
         """Print what is new; `is_last`: also what has not lasted yet."""
         by_cause: dict[str, list[str]] = {}

@@ -16,6 +16,7 @@ from urllib.parse import urlencode
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.record_format import ConsumedRecords, parse_records
+from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import Point, Span
 
@@ -59,7 +60,7 @@ class TopicConsumer:
         self.topic = topic
         self.positions: dict[int, int] = {}
         self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
-        self.lost_records = 0  # skipped because of disk damage
+        self.skipped = SkippedRecords()
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._client = client
         self._path = f"{CLUSTER}/topics/{segment(topic)}/partitions"
@@ -291,9 +292,7 @@ class TopicConsumer:
     def _skip_damaged(self, part: Mapping[str, Any], notice: Notice) -> None:
         partition, next_offset = part["partition_id"], part["next_offset"]
         assert next_offset > self.positions[partition], part
-        lost = f"offsets {self.positions[partition]} to {next_offset - 1}"
-        notice(f"kraft: {self.topic} partition {partition}: {lost} are damaged on its disk, going on at {next_offset}")
-        self.lost_records += next_offset - self.positions[partition]
+        notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(self.positions[partition], part)}")
         self.positions[partition] = next_offset
         self._drop_finished()
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.records.consumer import READ_COMMITTED
 from cli.records.record_format import ConsumedRecords, parse_records
+from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ class GroupConsumer:
         decoded: "DecodedRecords | None" = None,
     ) -> None:
         """`reset`: where to start without a committed offset, `earliest` or `latest`."""
-        self.lost_records = 0
+        self.skipped = SkippedRecords()
         self._decoded = decoded
         self._client = client
         self._group_id = group_id
@@ -161,11 +162,6 @@ class GroupConsumer:
 
     def _skip_damaged(self, document: Any) -> None:
         topic, partition, following = document["topic"], document["partition"], document["next_offset"]
-        first = document["offset"]
-        self._notice(
-            f"kraft: {topic} partition {partition}: offsets {first} to {following - 1} are damaged on its disk, going"
-            f" on at {following}"
-        )
-        self.lost_records += following - first
+        self._notice(f"kraft: {topic} partition {partition}: {self.skipped.add(document['offset'], document)}")
         position = {"topic": topic, "partition": partition, "offset": following}
         self._client.send("POST", f"{self._path}/positions", {"offsets": [position]}, repeatable=True)

@@ -8,6 +8,7 @@ bytes received and inflated, never with the announced length.
 from __future__ import annotations
 
 import asyncio
+import io
 import zlib
 from typing import TYPE_CHECKING, Final
 
@@ -116,16 +117,14 @@ async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: Requ
 
 
 async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -> bytes:
-    content = request.content
-    pieces: list[bytes] = []
-    length = 0
+    # A list of pieces would hold the body twice while it is joined, and `getvalue` makes no copy.
+    content, body = request.content, io.BytesIO()
     while piece := await content.readany():
-        length += len(piece)
-        if length > limit_bytes:
+        if body.tell() + len(piece) > limit_bytes:
             raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
         held.reserve_body(len(piece))
-        pieces.append(piece)
-    return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        body.write(piece)
+    return body.getvalue()
 
 
 async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIterator[bytes]:

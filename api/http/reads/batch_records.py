@@ -13,6 +13,7 @@ from api.http.protocol.errors import SERIALIZATION, ApiError, damaged_range_erro
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.leader_reads import Batches
 from metadata.integers import MAX_INT32
+from wire.compression import TooLargeError
 from wire.errors import RefusedError
 from wire.record_batch import (
     CODEC_MASK,
@@ -185,4 +186,6 @@ def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError | TooManyH
         f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; read on at offset"
         f" {batch.next_offset}, or take the bytes with Accept: {RECORD_BATCH}"
     )
-    return damaged_range_error(message, batch.base_offset, batch.next_offset)
+    error = damaged_range_error(message, batch.base_offset, batch.next_offset)
+    error.details["cause"] = "too_large" if isinstance(refused, TooLargeError) else "malformed"
+    return error

@@ -81,6 +81,8 @@ class ConsumedPartition(Struct, forbid_unknown_fields=True, kw_only=True):
     records: list[FetchedRecord] | UnsetType = UNSET
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
+    cause: str | UnsetType = UNSET
+    """With error 50002 if the disk is not at fault: the batch is `too_large` to decompress, or `malformed`."""
 
 
 class ConsumeResponse(Struct, forbid_unknown_fields=True):
@@ -153,6 +155,7 @@ def _failure(partition: int, error: ApiError) -> ConsumedPartition:
         error_code=error.error_code,
         message=error.message,
         next_offset=error.details.get("next_offset", UNSET),
+        cause=error.details.get("cause", UNSET),
     )
 
 

@@ -18,7 +18,7 @@ from aiohttp import web
 
 from api.http.reads.batch_records import RecordRuns, records_in
 from metadata.integers import MAX_INT64
-from wire.compression import Compression, decompress
+from wire.compression import Compression, decompress_stored
 from wire.errors import RefusedError
 from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_END, RecordBatch, iterate_batches
 
@@ -200,6 +200,6 @@ async def _may_match(batch: RecordBatch, wanted: RecordFilter, turns: SearchTurn
 
 def _may_match_compressed(codec: int, data: bytes, wanted: RecordFilter) -> bool:
     try:
-        return wanted.may_match(decompress(Compression(codec), data))
+        return wanted.may_match(decompress_stored(Compression(codec), data))
     except (RefusedError, ValueError):
         return True  # it is damaged, which the stream reports when it parses the batch

@@ -23,6 +23,7 @@ from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.cli.copying.sites import records, running_site
+from tests.cli.copying.test_unusual_batches import write_malformed_between
 from wire.connection import ReceiveBuffers
 from wire.messages import ApiKey
 from wire.messages.list_groups import ListGroupsRequest
@@ -240,3 +241,11 @@ async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_
             assert code is raised.value.exit_code
     finally:
         await listener.stop()
+
+
+async def test_m1_malformed_batches_are_named_and_left_out_and_the_next_run_goes_on_behind_them(mirror, source, target):
+    await write_malformed_between(source)
+    assert "t-0: offsets 4 to 5 are left out, since they are malformed" in (await mirror()).err
+    await source.fill(1)
+    await mirror()
+    assert [0, 3, 6] == [record["offset"] for record in (await target.read())[2]]

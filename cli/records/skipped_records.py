@@ -1,0 +1,31 @@
+"""The records that a reader skips because no node can read them, and the words for each cause."""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any, Final
+
+# By the `cause` of error 50002: what is said when the offsets are skipped, and at the end of the command.
+_WORDS: Final = {
+    None: ("are damaged on its disk", "are lost to disk damage"),
+    "too_large": (
+        "are in a batch that is too large to decompress here (a Kafka client can read it)",
+        "are in batches that are too large to decompress",
+    ),
+    "malformed": ("are in a batch that its producer has built wrongly", "are malformed"),
+}
+
+
+class SkippedRecords:
+    def __init__(self) -> None:
+        self._counts: Counter[str] = Counter()
+
+    def add(self, first: int, error: Mapping[str, Any]) -> str:
+        """Count the offsets from `first` to the error's `next_offset`; returns what to tell the user."""
+        at_once, at_end = _WORDS.get(error.get("cause"), _WORDS[None])
+        self._counts[at_end] += error["next_offset"] - first
+        return f"offsets {first} to {error['next_offset'] - 1} {at_once}, going on at {error['next_offset']}"
+
+    def summaries(self, topic: str | None = None) -> list[str]:
+        """One clause for each cause."""
+        records = "records" if topic is None else f"records of {topic}"
+        return [f"{count} {records} {words}" for words, count in self._counts.items()]
