@@ -74,6 +74,33 @@ def test_every_job_is_done_and_none_comes_after_its_accept(
     assert all(worker.is_usable for worker in workers[1:])
 
 
+def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, cluster, topics, tmp_path):
+    """A job takes over half of its lock, so a second one in a worker's buffer would expire before it is done."""
+
+    def runs():
+        return [int(line.split()[1]) for line in file.read_text().split("\n")[:-1] if line.startswith("got")]
+
+    def is_settled():
+        members = queue.ask(f"consumer-groups/{queue.group}/consumers")["data"]
+        paths = [f"consumer-groups/{queue.group}/consumers/{member['consumer_id']}/assignments" for member in members]
+        counts = [len(queue.ask(path)["data"]) for path in paths]
+        return len(counts) == len(workers) and len(set(counts)) == 1 and counts[0] > 0
+
+    queue, file = Queue(cluster, topics), tmp_path / "events"
+    file.touch()
+    assert PARTITIONS == len({cluster.leader_of(queue.topic, index).port for index in range(PARTITIONS)})
+    workers = [clients.another("java") for _ in range(3)]
+    for worker in workers:
+        worker.call("work", group=queue.group, topic=queue.topic, file=str(file), max_records=1, run_ms=3_000)
+    wait_until(is_settled, "the workers have equal shares", timeout_s=PATIENCE_S)
+    queue.add(18)
+    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is finished", timeout_s=240)
+    dropped_count = queue.ask(f"share-groups/{queue.group}")["dropped_count"]
+    print(f"{len(runs())} runs, {dropped_count} dropped")  # noqa: T201 - the figure is of interest with `-s`
+    assert ({*range(18)}, 0) == (set(runs()), dropped_count)
+    assert len(runs()) <= 19  # as many as Kafka 4.3.1 needs
+
+
 def test_kafkas_tools_read_describe_reset_and_delete_a_share_group(cluster, topics):
     def run(tool, *options):
         servers = ("--bootstrap-server", cluster.kafka_servers)

@@ -199,3 +199,14 @@ def test_another_language_gives_orders_as_lines():
     assert "an order is a JSON object in one line" in answers[1]["error"]
     assert "kill, start, pause, resume, fail_next, move_time, mend" in answers[2]["error"]
     assert [{}, {"id": 7}] == answers[3:]
+
+
+def test_moved_time_ends_a_retry_delay(kraft_cluster):
+    topic, node = kraft_cluster.create_topic(), kraft_cluster.nodes[0]
+    records_url = f"{node.http_url}/v3/clusters/-/share-groups/{topic}/records"
+    wanted = {"topics": [topic], "timeout": 20_000}
+    assert 200 == write(node, topic)[0]
+    (job,) = ask(f"{records_url}:acquire", wanted)[1]["records"]
+    ask(f"{records_url}:acknowledge", {"release": [job["receipt"]], "delay_ms": 3_600_000})
+    kraft_cluster.move_time(timedelta(hours=1))
+    assert [2] == [job["delivery_count"] for job in ask(f"{records_url}:acquire", wanted)[1]["records"]]

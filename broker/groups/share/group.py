@@ -1,7 +1,7 @@
 """A share group at its coordinator: its members, its presets, and the stored state of its partitions.
 
-Pure. Every change is made in memory and handed to the journal with its undoing. A member gets all partitions of its
-topics, so that any free worker gets the next job; only in a large group it gets a part of them. Invariants:
+Pure. Every change is made in memory and handed to the journal with its undoing. `assignor.py` says which
+partitions a member gets. Invariants:
 - a partition is assigned only when the offset at which the group starts there is stored;
 - a topic that the group reads has a state for its last partition, so that later partitions are known to be new.
 """
@@ -18,16 +18,15 @@ from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState,
 from broker.groups.kind import Kind, KindRecord, kind_record
 from broker.groups.offsets import OffsetsToCommit, TopicPartition
 from broker.groups.share import records
+from broker.groups.share.assignor import Placement, Plan
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState, StoredRange
 from metadata.group_configs import SHARE_SESSION_TIMEOUT
-from metadata.image import Topic
+from metadata.image import Image, Topic
 from wire.errors import ErrorCode
 
 PROTOCOL_TYPE: Final = "share"
 ASSIGNOR: Final = "simple"
-PAIRS_MAX: Final = 10_000
-"""The most pairs of member and partition in one topic, unless that would leave one of them without a pair."""
 HTTP_IDLE_MS: Final = 30_000
 """For so long after an acquire over HTTP the group counts as in use."""
 
@@ -50,7 +49,9 @@ class Members:
     def __init__(self) -> None:
         self._by_id: dict[str, ShareMember] = {}
         self._by_topic: dict[str, set[str]] = {}
-        self._ranks: dict[str, dict[str, int]] = {}
+        self.by_subscription: dict[tuple[str, ...], set[str]] = {}
+        self.version = 0
+        """Rises when a member comes, goes, or changes its topics."""
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -75,21 +76,16 @@ class Members:
                 del self._by_topic[name]
         for name in after - before:
             self._by_topic.setdefault(name, set()).add(member_id)
-        for name in before ^ after:
-            self._ranks.pop(name, None)
+        if former is None or member is None or former.topics != member.topics:
+            self.version += 1
+            if former is not None:
+                self.by_subscription[former.topics].remove(member_id)
+                if not self.by_subscription[former.topics]:
+                    del self.by_subscription[former.topics]
+            if member is not None:
+                self.by_subscription.setdefault(member.topics, set()).add(member_id)
         if member is not None:
             self._by_id[member_id] = member
-
-    def part_of(self, member_id: str, name: str, partitions: tuple[int, ...]) -> tuple[int, ...]:
-        """The member's partitions of a topic to which it is subscribed."""
-        members_count, count = len(self._by_topic[name]), len(partitions)
-        own_count = max(PAIRS_MAX // members_count, -(-count // members_count))
-        if own_count >= count:
-            return partitions
-        if name not in self._ranks:
-            self._ranks[name] = {one: rank for rank, one in enumerate(sorted(self._by_topic[name]))}
-        first = self._ranks[name][member_id] * count // members_count
-        return partitions[: max(0, first + own_count - count)] + partitions[first : first + own_count]
 
 
 class ShareGroup(Group):
@@ -109,6 +105,10 @@ class ShareGroup(Group):
         self._context = context
         self._journal = context.journal
         self._started: dict[UUID, tuple[int, ...]] = {}
+        self._plan: Plan | None = None
+        self._planned_version = -1
+        self._planned_image: Image | None = None
+        """With `_planned_version` of the members, what the plan was last compared with; None if that is outdated."""
         self._http_used_ms: float | None = None
         self._http_locks_end_ms: dict[SharedPartition, float] = {}
 
@@ -210,11 +210,41 @@ class ShareGroup(Group):
 
     def assignment_for(self, member: ShareMember) -> Assigned:
         """The partitions that a member of the group should have now."""
-        topic_ids, assigned = self._context.image().topic_ids, {}
+        image, assigned = self._context.image(), {}
+        plan = self._current_plan(image)
         for name in member.topics:
-            if (topic_id := topic_ids.get(name)) is not None and (started := self.started_partitions(topic_id)):
-                assigned[topic_id] = self.members.part_of(member.member_id, name, started)
+            if partitions := plan.partitions_of(member.member_id, name):
+                assigned[image.topic_ids[name]] = partitions
         return assigned
+
+    def _current_plan(self, image: Image) -> Plan:
+        """The plan, which is made again only if members, started partitions or their leaders have changed."""
+        plan, has_same_members = self._plan, self._planned_version == self.members.version
+        if plan is None or not has_same_members or self._planned_image is not image:
+            placement = self._placement(image)
+            if plan is None or not has_same_members or plan.placement != placement:
+                former = self._assigned_leaders(image) if plan is None else plan.leaders
+                plan = self._plan = Plan(self.members.by_subscription, placement, former)
+            self._planned_version, self._planned_image = self.members.version, image
+        return plan
+
+    def _placement(self, image: Image) -> Placement:
+        placement: Placement = {}
+        for topic in filter(None, map(image.topic, sorted(self.members.topics))):
+            by_leader: dict[int, list[int]] = {}
+            for index in self.started_partitions(topic.topic_id):
+                if index < len(topic.partitions):
+                    by_leader.setdefault(topic.partitions[index].leader, []).append(index)
+            placement[topic.name] = {leader: tuple(by_leader[leader]) for leader in sorted(by_leader)}
+        return placement
+
+    def _assigned_leaders(self, image: Image) -> dict[str, list[int]]:
+        """The leaders in the stored assignments, so that a new coordinator moves no member without need."""
+        leaders = {}
+        for member in self.members:
+            firsts = (image.partition(topic_id, own[0]) for topic_id, own in member.assigned.items() if own)
+            leaders[member.member_id] = [partition.leader for partition in firsts if partition is not None]
+        return leaders
 
     # ---- states
 
@@ -289,6 +319,7 @@ class ShareGroup(Group):
                 del self.states[topic_id]
         if former is None or state is None or NOT_STARTED in (former.next_offset, state.next_offset):
             self._started.pop(topic_id, None)
+            self._planned_image = None
         return former
 
     def set_presets(self, presets: Presets) -> None:

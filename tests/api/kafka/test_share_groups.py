@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import pytest_asyncio
 
-from broker.groups.share import group as share_group
+from broker.groups.share import assignor
 from broker.replication.replica import ACKS_ALL
 from metadata.access.acls import Operation, ResourceType
 from tests.api.http.queues import HttpQueue
@@ -250,7 +250,7 @@ async def test_a_heartbeat_that_could_not_be_stored_is_refused(node):
 
 
 async def test_a_large_group_divides_its_partitions_so_that_each_has_a_member(node, monkeypatch):
-    monkeypatch.setattr(share_group, "PAIRS_MAX", 6)
+    monkeypatch.setattr(assignor, "PAIRS_MAX", 6)
     queue = await HttpQueue(node).create(partitions=5)
     members = [await join(queue, name, count=count) for name, count in (("a", 5), ("b", 3), ("c", 2))]
     for member in members:
@@ -339,3 +339,30 @@ async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
             ]
         assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == await member.acknowledge((0, 0, ACCEPT))
         member.client.close()
+
+
+async def test_a_renewal_gives_the_lock_that_its_answer_names(node):
+    queue = await HttpQueue(node).create("a", share_record_lock_duration_ms=30_000, **EARLIEST)
+    member = await join(queue)
+    assert {0: 1} == await member.fetch(wait_ms=60_000)
+    await queue.configure(share_record_lock_duration_ms=60_000)
+    assert 60_000 == (await member.ask((0, 0, RENEW), count=0)).acquisition_lock_timeout_ms
+    opened = node.cluster.running_nodes[0].shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
+    opened.skip_time(40_000)
+    assert {} == await member.fetch()
+    opened.skip_time(20_000)
+    assert {0: 2} == await member.fetch()
+
+
+async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
+    queue = await HttpQueue(node).create(partitions=8, **EARLIEST)
+    member = await join(queue, count=8)
+    for index in (6, 7):
+        await queue.produce(*"abcd", partition=index)
+    named = [AcknowledgeTopic(queue.topic.topic_id, [AcknowledgePartition(index, []) for index in range(8)])]
+    turns = []
+    for epoch in range(6):
+        request = ShareFetchRequest(queue.name, member.name, epoch, max_records=1, max_wait_ms=60_000, topics=named)
+        (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
+        turns += [part.partition_index for part in topic.partitions if part.acquired_records]
+    assert [6, 6, 6, 7, 7, 7] == sorted(turns)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from broker.coordination.versioned import decode_versioned, encode_versioned
-from broker.groups.share.state import RecordState, ShareState, Verdict
+from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
 from broker.shares.partition import JobCount, Limits, Lock, SharePartition
 
 AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED = RecordState
@@ -207,3 +207,22 @@ def test_a_million_finished_records_leave_a_hundred_bytes():
         core.acquire(first, first + 1000, core.new_lock("a", 1))
         core.settle("a", (first, first + 1000), Verdict.ACCEPT, 0)
     assert len(encode_versioned(core.stored(0, sequence=1, log_epoch=0), 0)) < 120
+
+
+def test_scattered_retries_are_found_without_passing_the_same_runs_again():
+    class CountedRuns(list):
+        visits = 0
+
+        def __getitem__(self, index):
+            CountedRuns.visits += 1
+            return super().__getitem__(index)
+
+        def __iter__(self):
+            return map(self.__getitem__, range(len(self)))
+
+    ranges = [StoredRange(2 * index, 1, 1, AVAILABLE) for index in range(500)]
+    core = SharePartition(ShareState(next_offset=1000, ranges=ranges), Limits(5, 500, (), has_dead_letters=False), 0)
+    core._runs, lock = CountedRuns(core._runs), core.new_lock("a", 1)
+    while (span := core.next_span()) is not None:
+        core.acquire(span.first, span.end, lock)
+    assert (500, True) == (core.counts[ACQUIRED], CountedRuns.visits < 10 * 500)

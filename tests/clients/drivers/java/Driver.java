@@ -114,7 +114,8 @@ public class Driver {
             case "read": return read(new TopicPartition(topic, partition), call.get("offset").asLong(), call.get("count").asInt(),
                 call.get("isolation").asText());
             case "read_paused": return readPaused(topic, call.get("count").asInt());
-            case "work": return Worker.start(common, call.get("group").asText(), topic, call.get("file").asText());
+            case "work": return Worker.start(common, call.get("group").asText(), topic, call.get("file").asText(),
+                call.path("max_records").asInt(5), call.path("run_ms").asLong(50));
             case "ends": return ends(new TopicPartition(topic, partition));
             case "offset_for_time": return offsetForTime(new TopicPartition(topic, partition), call.get("timestamp").asLong());
             case "join": return join(call);

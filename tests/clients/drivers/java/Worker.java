@@ -13,15 +13,15 @@ import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 class Worker {
-    static Object start(Map<String, Object> common, String group, String topic, String path) throws IOException {
+    static Object start(Map<String, Object> common, String group, String topic, String path, int count, long runMs) throws IOException {
         Map<String, Object> settings = new HashMap<>(common);
-        settings.putAll(Map.of("group.id", group, "max.poll.records", 5, "share.acknowledgement.mode", "explicit"));
+        settings.putAll(Map.of("group.id", group, "max.poll.records", count, "share.acknowledgement.mode", "explicit"));
         var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         FileOutputStream file = new FileOutputStream(path, true);
         new Thread(() -> {
             try {
                 consumer.subscribe(List.of(topic));
-                while (true) work(consumer, file);
+                while (true) work(consumer, file, runMs);
             } catch (Exception error) {
                 error.printStackTrace();
                 Runtime.getRuntime().halt(1);
@@ -30,11 +30,11 @@ class Worker {
         return null;
     }
 
-    private static void work(KafkaShareConsumer<String, String> consumer, FileOutputStream file) throws Exception {
+    private static void work(KafkaShareConsumer<String, String> consumer, FileOutputStream file, long runMs) throws Exception {
         ConsumerRecords<String, String> records = consumer.poll(Duration.ofSeconds(1));
         if (records.isEmpty()) return;
         note(file, "got", records);
-        Thread.sleep(50);
+        Thread.sleep(runMs);
         note(file, "done", records);
         records.forEach(consumer::acknowledge);
         if (consumer.commitSync().values().stream().noneMatch(Optional::isPresent)) note(file, "accepted", records);

@@ -1,0 +1,111 @@
+"""Queues at their edges: turns, delays across leaders, and the count of lost jobs (Q2, Q5)."""
+
+import itertools
+from collections import Counter
+
+import pytest
+import pytest_asyncio
+
+from broker.replication.replica import ACKS_ALL
+from broker.shares.context import ShareContext
+from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.real_groups import C, group_cluster
+from tests.waiting import until
+from wire.markers import Marker
+from wire.record_batch import build_batch
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+HOUR_MS = 3_600_000
+_producer_ids = itertools.count(1000)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    settings = ["broker.session.timeout.ms=60000", "broker.heartbeat.interval.ms=100"]
+    async with group_cluster(tmp_path_factory.mktemp("edges"), size=3, replicas=1, settings=settings) as api:
+        yield api
+
+
+def leader_of(queue):
+    return queue.api.cluster.leader(queue.topic).node
+
+
+def open_queue(queue):
+    return leader_of(queue).shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
+
+
+async def write_transaction(queue, count, *, commits):
+    replica, producer_id = open_queue(queue).replica, next(_producer_ids)
+    stamp = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
+    replica.append_now(build_batch([(None, b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
+    offset = replica.append_marker(Marker(producer_id, 0, commits, 0)).last_offset
+    await until(lambda: replica.log.last_stable_offset > offset)
+
+
+async def notices_of(queue):
+    leader = leader_of(queue)
+    await leader.shares.leader.sweep()
+    await until(lambda: any(f"of {queue.name}-0" in notice for notice in leader.health().notices))
+    return " ".join(notice for notice in leader.health().notices if f"of {queue.name}-0" in notice)
+
+
+async def test_partitions_with_jobs_take_equal_turns_whatever_lies_between_them(nodes):
+    queue = await HttpQueue(nodes).create(partitions=12)
+    by_leader = {}
+    for index, partition in enumerate(queue.topic.partitions):
+        by_leader.setdefault(partition.leader, []).append(index)
+    crowded, other, _ = by_leader.values()
+    busy = [*crowded[-3:], other[0]]
+    for index in busy:
+        await queue.produce(*"x" * 40, partition=index)
+    await queue.acquire(1, timeout=30_000)
+    turns = Counter([(await queue.acquire(1))[0]["partition_id"] for _ in range(40)])
+    assert all(7 <= turns[index] <= 13 for index in busy), turns
+
+
+@pytest.mark.parametrize(
+    ("has_version_5", "ahead_ms", "is_due"),
+    [(True, HOUR_MS, True), (True, -HOUR_MS, False), (False, HOUR_MS, False)],
+)
+async def test_q5_a_delay_goes_on_when_the_state_is_opened_again(nodes, monkeypatch, has_version_5, ahead_ms, is_due):
+    monkeypatch.setattr(ShareContext, "has_version_5", has_version_5)
+    queue = await HttpQueue(nodes).create("a")
+    await queue.acknowledge("release", await queue.acquire(timeout=30_000), delay_ms=HOUR_MS // 2)
+    clock = leader_of(queue).clock
+    wall_ms = clock.wall_ms
+    monkeypatch.setattr(clock, "wall_ms", lambda: wall_ms() + ahead_ms)
+    open_queue(queue).close_as_follower()
+    assert [("a", 2)] * is_due == deliveries(await queue.acquire(timeout=30_000 * is_due))
+    assert open_queue(queue).core.due_ms <= clock.monotonic_ms() + HOUR_MS // 2
+
+
+async def test_skipped_time_ends_locks_and_delays_that_are_due_by_then(nodes):
+    queue = await HttpQueue(nodes).create(*"abc")
+    delayed, _ = await queue.acquire(2, timeout=30_000)
+    await queue.acquire(1, lock_ms=HOUR_MS)
+    await queue.acknowledge("release", [delayed], delay_ms=60_000)
+    open_queue(queue).skip_time(120_000)
+    assert [("a", 2), ("b", 2)] == deliveries(await queue.acquire())
+
+
+async def test_q2_markers_and_aborted_records_are_no_lost_jobs(nodes):
+    queue = await HttpQueue(nodes).create()
+    await queue.acquire()
+    await queue.produce("waits")
+    await write_transaction(queue, 20, commits=False)
+    await write_transaction(queue, 2, commits=True)
+    assert 200 == (await nodes("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={})).status
+    await queue.described(lag=0, expired_count=3, expired_count_min=3)
+    assert "has lost 3 jobs" in await notices_of(queue)
+
+
+async def test_q2_a_count_of_offsets_that_no_leader_has_seen_says_that_it_is_a_bound(nodes, monkeypatch):
+    queue = await HttpQueue(nodes).create()
+    await queue.acquire()
+    await queue.produce("seen")
+    await leader_of(queue).shares.leader.sweep()
+    monkeypatch.setattr(open_queue(queue), "look_ahead", lambda: False)
+    await write_transaction(queue, 5, commits=False)
+    open_queue(queue).replica.log.delete_records_before(7)
+    await queue.described(lag=0, expired_count=7, expired_count_min=1)
+    assert "has lost up to 7 jobs" in await notices_of(queue)
