@@ -104,6 +104,14 @@ _OFFSET_COLUMNS: Final = (
     Column("CLIENT-ID", "client_id", spare=1),
     Column("INSTANCE-ID", "instance_id", wide=True),
 )
+
+
+def _expired_text(row: Any) -> str:
+    """Some of the offsets may have been markers or aborted records; a node of release 0.2.0 does not say."""
+    count = row["expired_count"]
+    return f"<={count}" if row.get("expired_count_min", 0) < count else str(count)
+
+
 _QUEUE_COLUMNS: Final = (
     Column("GROUP", "consumer_group_id"),
     Column("TOPIC", "topic_name"),
@@ -116,7 +124,7 @@ _QUEUE_COLUMNS: Final = (
     Column("DEAD", "dead_count"),
     Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
     Column("DROPPED", "dropped_count", spare=1),
-    Column("EXPIRED", "expired_count", spare=1),
+    Column("EXPIRED", _expired_text, spare=1),
     Column("DYING", "dying_count", wide=True),
 )
 _MEMBER_COLUMNS: Final = (

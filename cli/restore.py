@@ -247,7 +247,7 @@ async def _write(
     problems = []
     try:
         if not topics.is_opening:
-            await topics.write_records()
+            problems += await topics.write_records()
             problems += await state_restore.restore_groups(client, checkpoint)
         if present is not None and present.access is not None and checkpoint.access is not None:
             problems += state_restore.restore_quotas(client, checkpoint.access, present.access)

@@ -75,7 +75,7 @@ async def take_over(
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
     _send(client, "adopt", adoption)
-    await topics.write_records()
+    problems += await topics.write_records()
     problems += await state_restore.restore_groups(client, groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, "take-over", plan)

@@ -211,8 +211,8 @@ class TopicRestore:
 
     # ---- changes
 
-    async def write_records(self) -> None:
-        """Create the topics that do not exist yet, and write what their partitions lack."""
+    async def write_records(self) -> list[str]:
+        """Create the topics that do not exist yet, and write what their partitions lack; returns what was left out."""
         await in_threads(self._client, [topic for topic in self._topics if topic.topic_id is None], self._create)
         partitions = [(topic, index) for topic in self._topics for index in range(len(topic.copy.partitions))]
         progress = CopyProgress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
@@ -232,6 +232,7 @@ class TopicRestore:
 
         with progress.line:
             await run_requests(self._client, partitions, write)
+        return progress.warnings
 
     def _create(self, client: HttpClient, topic: _Topic) -> None:
         topic.topic_id = client.send("POST", f"{CLUSTER}/topics", self._creation(topic))["topic_id"]

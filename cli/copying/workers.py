@@ -69,6 +69,7 @@ class CopyProgress:
     def __init__(self, verb: str, partitions_count: int, *, total_bytes: int | None = None) -> None:
         self.line = StatusLine(current())
         self.size_bytes = 0
+        self.warnings: list[str] = []
         self._verb = verb
         self._partitions_count = partitions_count
         self._finished_count = 0
@@ -90,6 +91,7 @@ class CopyProgress:
         current().notice(text)
 
     def warn(self, text: str) -> None:
-        """Printed also with --quiet."""
+        """Printed at once, also with --quiet, since the command may be interrupted before its summary."""
+        self.warnings.append(text)
         self.line.clear()
         click.echo(f"kraft: {text}", err=True)

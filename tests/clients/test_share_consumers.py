@@ -78,7 +78,8 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
     """A job takes over half of its lock, so a second one in a worker's buffer would expire before it is done."""
 
     def runs():
-        return [int(line.split()[1]) for line in file.read_text().split("\n")[:-1] if line.startswith("got")]
+        jobs = (int(line.split()[1]) for line in file.read_text().split("\n")[:-1] if line.startswith("got"))
+        return [job - PARTITIONS for job in jobs if job >= PARTITIONS]
 
     def is_settled():
         members = queue.ask(f"consumer-groups/{queue.group}/consumers")["data"]
@@ -93,8 +94,9 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
     for worker in workers:
         worker.call("work", group=queue.group, topic=queue.topic, file=str(file), max_records=1, run_ms=3_000)
     wait_until(is_settled, "the workers have equal shares", timeout_s=PATIENCE_S)
-    queue.add(18)
-    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is finished", timeout_s=240)
+    for count in PARTITIONS, 18:  # the first jobs are not counted: fetches of the former assignments may still wait
+        queue.add(count)
+        wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is finished", timeout_s=240)
     dropped_count = queue.ask(f"share-groups/{queue.group}")["dropped_count"]
     print(f"{len(runs())} runs, {dropped_count} dropped")  # noqa: T201 - the figure is of interest with `-s`
     assert ({*range(18)}, 0) == (set(runs()), dropped_count)

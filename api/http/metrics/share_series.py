@@ -21,7 +21,9 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     lag = gauge("kraft_share_group_lag", "Records that the share group has not finished.")
     jobs = gauge("kraft_share_group_jobs", "The same by state: waiting, acquired, delayed or dying.")
     age = gauge("kraft_share_group_oldest_job_age_seconds", "The age of the first unfinished record; 0 without one.")
-    lost = Family("kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or expired.")
+    lost = Family(
+        "kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or (at most) expired."
+    )
     coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))

@@ -55,7 +55,8 @@ def _batches() -> list[Route]:
             needs=(*WRITE_TOPIC, *ALTER_TOPIC),
             name="copyKraftBatches",
             summary="Write record batches at the offsets that they have, to a topic with `mirror.source`.",
-            about="The batches have no producer, and their offsets rise. All in-sync replicas acknowledge them.",
+            about="The batches have no producer, their offsets rise, and their records are well-formed. "
+            "All in-sync replicas acknowledge them.",
             query=batches.CopyQuery,
             body={RECORD_BATCH: bytes},
             body_is_optional=True,

@@ -94,7 +94,8 @@ async def test_q2_markers_and_aborted_records_are_no_lost_jobs(nodes):
     await queue.produce("waits")
     await write_transaction(queue, 20, commits=False)
     await write_transaction(queue, 2, commits=True)
-    assert 200 == (await nodes("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={})).status
+    trim_path = f"{C}/topics/{queue.name}/partitions/0/records:trim"
+    assert 200 == (await nodes("POST", trim_path, json={"before_offset": 25})).status
     await queue.described(lag=0, expired_count=3, expired_count_min=3)
     assert "has lost 3 jobs" in await notices_of(queue)
 

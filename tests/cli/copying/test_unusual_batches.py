@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.cli.copying.sites import records
 from tests.cli.copying.test_copied_batches import at, post
 from wire import compression, record_check
 from wire.compression import Compression
@@ -77,7 +78,7 @@ async def write_malformed_between(site):
 async def test_r5_a_restore_names_malformed_batches_and_goes_on(kraft, source, target, tmp_path):
     await write_malformed_between(source)
     await kraft(source, "backup", tmp_path / "backup")
-    ended = await kraft(target, "restore", tmp_path / "backup")
+    ended = await kraft(target, "restore", tmp_path / "backup", code=1)
     assert ["t-0: offsets 1 to 2 are left out" in ended.err, "offsets 4 to 5 are left out" in ended.err] == [True] * 2
     _, end_offset, restored = await target.read()
     assert (6, [0, 3]) == (end_offset, [record["offset"] for record in restored])
