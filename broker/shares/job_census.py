@@ -6,16 +6,26 @@ needs no read for that. Invariant (Q2): a count has the true number of jobs betw
 """
 
 from bisect import bisect_right
-from typing import Final
+from typing import Final, NamedTuple
 
 from broker.replication.fetched import Fetched, visible_batches
 from broker.replication.replica import Replica
 from broker.shares.partition import JobCount
 from wire.errors import RefusedError
+from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 256 * 1024
 GAPS_MAX: Final = 10_000
 """Bounds the memory. The census goes on when the workers have passed some gaps."""
+
+
+class _Gap(NamedTuple):
+    """The offsets from `first` to below `end`, which are not known to be jobs."""
+
+    first: int
+    end: int
+    may_be_jobs: bool
+    """True where compaction has removed records, False for markers and aborted records."""
 
 
 class JobCensus:
@@ -26,17 +36,14 @@ class JobCensus:
         self._committed_only = committed_only
         # The census covers the offsets from `_first` to below `_end`. It downloads nothing from the store.
         self._first = self._end = replica.log.log_start_offset
-        self._gaps: list[tuple[int, int]] = []
-        """First offset and end of each run of offsets without a job, in order."""
-        self._sparse_end = 0
-        """The end of the last batch from which compaction has removed records. The header does not say which."""
+        self._gaps: list[_Gap] = []
 
     def look_ahead(self, next_offset: int) -> bool:
         """Forget what lies before `next_offset`, and read once; returns whether another call would get further."""
         log = self._replica.log
         if self._extend_without_reading():
             return False
-        del self._gaps[: bisect_right(self._gaps, next_offset, key=lambda gap: gap[1])]
+        del self._gaps[: bisect_right(self._gaps, next_offset, key=lambda gap: gap.end)]
         self._first = max(self._first, next_offset)
         if self._end < max(next_offset, log.log_start_offset):
             self._first = self._end = max(next_offset, log.log_start_offset)
@@ -50,14 +57,17 @@ class JobCensus:
             aborted = log.aborted_transactions(self._end, read.next_offset) if self._committed_only else ()
         except RefusedError:  # the queue deals with damage when it gets there
             return False
-        former_end = self._end
-        for batch in visible_batches(Fetched(read, end_offset, log.log_start_offset, end_offset, aborted=aborted)):
-            if batch.record_count:
-                self._add_gap(batch.base_offset)
-                self._end = batch.next_offset
-                if batch.record_count <= batch.last_offset_delta:
-                    self._sparse_end = batch.next_offset
-        self._add_gap(read.next_offset)
+        former_end, holes_may_be_jobs = self._end, not log.config.mirror_source
+        fetched = Fetched(read, end_offset, log.log_start_offset, end_offset, aborted=aborted)
+        visible = {batch.position for batch in visible_batches(fetched)}
+        for batch in iterate_batches(read.data):
+            self._add_gap(batch.base_offset, may_be_jobs=holes_may_be_jobs)
+            if batch.position not in visible:
+                self._add_gap(batch.next_offset, may_be_jobs=False)
+            elif batch.record_count <= batch.last_offset_delta:  # the header does not say which records are left
+                self._add_gap(batch.next_offset, may_be_jobs=True)
+            self._end = batch.next_offset
+        self._add_gap(read.next_offset, may_be_jobs=holes_may_be_jobs)
         return former_end < self._end < end_offset
 
     def _extend_without_reading(self) -> bool:
@@ -68,23 +78,25 @@ class JobCensus:
         self._end = max(self._end, log.high_watermark)
         return True
 
-    def _add_gap(self, end: int) -> None:
-        """Note that the offsets from the end of the census to below `end` are no jobs."""
+    def _add_gap(self, end: int, *, may_be_jobs: bool) -> None:
+        """Extend the census to `end` with a gap."""
         if end > self._end:
-            joins_last = self._gaps and self._gaps[-1][1] == self._end
-            self._gaps.append((self._gaps.pop()[0] if joins_last else self._end, end))
+            gaps = self._gaps
+            joins_last = gaps and gaps[-1].end == self._end and gaps[-1].may_be_jobs == may_be_jobs
+            gaps.append(_Gap(gaps.pop().first if joins_last else self._end, end, may_be_jobs))
             self._end = end
 
     def count(self, first: int, end: int) -> JobCount:
-        """How many of the offsets from `first` to below `end` were jobs when the census saw them."""
+        """How many of the offsets from `first` to below `end` are or were jobs."""
         if first >= end:
             return JobCount(0, 0)
         self._extend_without_reading()
-        gap_count = 0
-        for index in range(bisect_right(self._gaps, first, key=lambda gap: gap[1]), len(self._gaps)):
-            gap_first, gap_end = self._gaps[index]
-            if gap_first >= end:
+        at_least, at_most = min(end, self._end) - max(first, self._first), end - first
+        for index in range(bisect_right(self._gaps, first, key=lambda gap: gap.end), len(self._gaps)):
+            gap = self._gaps[index]
+            if gap.first >= end:
                 break
-            gap_count += min(gap_end, end) - max(gap_first, first)
-        seen_count = min(end, self._end) - max(first, self._first, self._sparse_end)
-        return JobCount(max(0, seen_count - gap_count), end - first - gap_count)
+            overlap = min(gap.end, end) - max(gap.first, first)
+            at_least -= overlap
+            at_most -= 0 if gap.may_be_jobs else overlap
+        return JobCount(max(0, at_least), at_most)

@@ -18,6 +18,8 @@ from wire.record_batch import Buffer
 
 READS_MAX: Final = 8
 """How often one step reads from the disk, since it may find nothing but aborted records."""
+SPANS_MAX: Final = 2_000
+"""How many separate runs of offsets one step locks. Each costs as much as a whole run of new records."""
 NO_JOBS: Final = JobCount(0, 0)
 
 
@@ -61,7 +63,9 @@ class JobFinder:
         lock = core.new_lock(member_id, lock_ms)
         spans: list[Span] = []
         parts: dict[JobBatch, list[tuple[int, int]]] = {}
-        while budget.records > 0 and self.log.read_count < reads_max and self.failure is None:
+        while (
+            budget.records > 0 and self.log.read_count < reads_max and self.failure is None and len(spans) < SPANS_MAX
+        ):
             span = core.next_span()
             if span is None or span.first >= end_offset:
                 break
@@ -118,11 +122,17 @@ class JobFinder:
         new_jobs = self.log.census.count(self.core.next_offset, end)
         self.has_changed |= self.core.pass_over(first, end, new_jobs, wall_ms)
 
+    def note_whole_offsets(self) -> None:
+        """Note, once, that each offset from the log's end on will have a record. A copy brings holes, so it waits."""
+        if self.core.whole_from_offset < 0 and not self._replica.log.config.mirror_source:
+            self.core.whole_from_offset = self._replica.log.log_end_offset
+
     def _compacted_jobs(self, gap_end: int) -> JobCount:
         """The jobs that compaction has removed before their first delivery, in a gap that ends at `gap_end`."""
         log, census, first = self._replica.log, self.log.census, self.core.next_offset
-        if first >= gap_end or not log.may_have_holes or log.config.mirror_source:  # a mirror copies holes too
+        if first >= gap_end or not log.may_have_holes or log.config.mirror_source:
             return NO_JOBS
+        self.note_whole_offsets()
         # A hole among the offsets that are older than the group was its job only if the census has seen a record there.
         whole_from = min(max(first, self.core.whole_from_offset), gap_end)
         older_count, hole_count = census.count(first, whole_from).at_least, gap_end - whole_from

@@ -30,6 +30,7 @@ from broker.shares.calls import (
 )
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters
+from broker.shares.job_finder import SPANS_MAX, Acquired
 from broker.shares.job_log import KeptReads
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
@@ -135,12 +136,15 @@ class ShareLeader:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
         budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
         budget.has_records = call.has_records
-        taken = [
-            (queue, one, queue.sequence)
-            for queue in in_turn(queues)
-            if budget.records > 0 and (one := queue.acquire(None, call.lock_ms or queue.settings.lock_ms, budget))
-        ]
+        taken: list[tuple[Queue, Acquired, int]] = []
         try:
+            for queue in in_turn(queues):
+                lock_ms = call.lock_ms or queue.settings.lock_ms
+                while budget.records > 0 and (acquired := queue.acquire(None, lock_ms, budget)):
+                    taken.append((queue, acquired, queue.sequence))
+                    if len(acquired.spans) < SPANS_MAX:
+                        break
+                    await asyncio.sleep(0)  # scattered retries are locked in steps, so that others are served
             if taken:
                 await taken[0][0].writer.wait_until_saved()
         except asyncio.CancelledError:

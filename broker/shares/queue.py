@@ -129,9 +129,8 @@ class Queue:
         core.truncate(end_offset)
         if not state.sequence:  # where the group begins, no record has expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
-        if core.whole_from_offset < 0:
-            core.whole_from_offset = replica.log.log_end_offset
         self.core, self._finder = core, JobFinder(core, replica, self._log)
+        self._finder.note_whole_offsets()
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
         if state.log_epoch < 0 or core.next_offset != state.next_offset:

@@ -7,6 +7,8 @@ import pytest
 import pytest_asyncio
 
 from broker.replication.replica import ACKS_ALL
+from broker.shares import job_finder
+from broker.shares import leader as share_leader
 from broker.shares.context import ShareContext
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
@@ -21,7 +23,7 @@ _producer_ids = itertools.count(1000)
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory):
-    settings = ["broker.session.timeout.ms=60000", "broker.heartbeat.interval.ms=100"]
+    settings = ["broker.session.timeout.ms=60000", "broker.heartbeat.interval.ms=100", "log.cleaner.backoff.ms=50"]
     async with group_cluster(tmp_path_factory.mktemp("edges"), size=3, replicas=1, settings=settings) as api:
         yield api
 
@@ -37,7 +39,7 @@ def open_queue(queue):
 async def write_transaction(queue, count, *, commits):
     replica, producer_id = open_queue(queue).replica, next(_producer_ids)
     stamp = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
-    replica.append_now(build_batch([(None, b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
+    replica.append_now(build_batch([(b"key", b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
     offset = replica.append_marker(Marker(producer_id, 0, commits, 0)).last_offset
     await until(lambda: replica.log.last_stable_offset > offset)
 
@@ -110,3 +112,33 @@ async def test_q2_a_count_of_offsets_that_no_leader_has_seen_says_that_it_is_a_b
     open_queue(queue).replica.log.delete_records_before(7)
     await queue.described(lag=0, expired_count=7, expired_count_min=1)
     assert "has lost up to 7 jobs" in await notices_of(queue)
+
+
+async def test_scattered_retries_are_locked_in_steps_and_come_in_one_answer(nodes, monkeypatch):
+    for module in job_finder, share_leader:
+        monkeypatch.setattr(module, "SPANS_MAX", 2)
+    queue = await HttpQueue(nodes).create(*"a-b-c-d-e")
+    jobs = await queue.acquire(timeout=30_000)
+    await queue.acknowledge("accept", jobs[1::2])
+    await queue.acknowledge("release", jobs[::2], delay_ms=0)
+    retries = await queue.acquire()
+    assert [(value, 2) for value in "abcde"] == deliveries(retries)
+    assert [200] * 5 == await queue.acknowledge("accept", retries)
+    await queue.described(lag=0)
+
+
+async def test_q2_jobs_that_compaction_removes_among_transactions_lie_between_the_bounds(nodes):
+    topic = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
+    queue = await HttpQueue(nodes).create(topic=topic)
+    await queue.acquire()
+    log = open_queue(queue).replica.log
+    for count, commits in (3, True), (4, False), (1, True), (1, True):
+        await write_transaction(queue, count, commits=commits)
+    await until(lambda: log.compaction.clean_end_offset > 9)
+    await leader_of(queue).shares.leader.sweep()
+    open_queue(queue)._log.forget()
+    jobs = await queue.acquire()
+    await queue.acknowledge("accept", jobs)
+    shown = await queue.described(lag=0)
+    assert shown["expired_count_min"] <= 5 - len(jobs) <= shown["expired_count"] <= 9 - len(jobs)
+    assert len(jobs) <= 2
