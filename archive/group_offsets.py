@@ -14,7 +14,15 @@ class UnfinishedJobs(Struct, frozen=True, array_like=True, gc=False):
     wait_ms: int
 
 
-class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
+class SealedLetters(Struct, frozen=True, array_like=True, gc=False):
+    """What a share group needs to try its dead letters again."""
+
+    seal_key: int
+    waiting: tuple[tuple[int, int, int], ...]
+    """Ranges of letters: the first number, the count, and the lowest offset of their jobs."""
+
+
+class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, omit_defaults=True):
     """A share group in one partition: all records before `next_offset` are finished, except some."""
 
     next_offset: int
@@ -24,6 +32,7 @@ class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     expired_count: int
     has_presets: bool | None
     """Whether a worker over HTTP began the group; None if it has had no worker."""
+    letters: SealedLetters | None = None
 
 
 class GroupOffset(Struct, frozen=True, array_like=True, gc=False):

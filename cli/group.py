@@ -29,6 +29,7 @@ COMMANDS: Final = {
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
     "seek": (f"{_HERE}:seek", "Change the committed offsets of an empty group."),
+    "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
     "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
 }
 GROUPS: Final = f"{CLUSTER}/consumer-groups"
@@ -159,8 +160,9 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, "-" without a committed
     offset.
 
-    A share group shows its jobs: LAG are the unfinished ones, DEAD those in its dead letters, DROPPED those that it
-    gave up without a copy, EXPIRED those that retention deleted first. OLDEST is the age of the first unfinished one.
+    A share group shows its jobs: LAG are the unfinished ones, DEAD the dead letters that wait for kraft group retry,
+    DROPPED those that it gave up without a copy, EXPIRED those that retention deleted first. OLDEST is the age of the
+    first unfinished one.
     """
     if members and state:
         raise click.UsageError("--members and --state exclude each other.")

@@ -48,7 +48,7 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> 
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
-      kraft work dlq.senders -g senders.again --drain -- ./send-mail
+      kraft work mails -g senders --drain -- ./send-mail
 
     \b
     The command gets the record's value on its standard input, and
@@ -62,6 +62,9 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> 
       0        it is done
       65       it goes to the dead letters in the topic dlq.GROUP
       another  it runs again after 1 s, 10 s, 1 min and 5 min, then as with 65
+
+    A dead letter has the exit code and the last line of standard error as its reason. kraft group retry lists dead
+    letters and tries them again.
 
     A new group begins with the oldest record; kraft group config changes that and the delays. A job may run for any
     time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. When a

@@ -95,7 +95,7 @@ class StoreReport(Struct, frozen=True, kw_only=True):
 
 
 class QueueTrouble(Struct, frozen=True):
-    """What is wrong with a share group in one partition: one of the two."""
+    """What is wrong with a share group in one partition: one of the three."""
 
     group_id: bounds.RequestedNameField
     partition: bounds.RequestedNameField
@@ -105,6 +105,8 @@ class QueueTrouble(Struct, frozen=True):
     """At most so many of its jobs have left the log unfinished."""
     expired_count_min: bounds.BytesField | UnsetType = UNSET
     """And at least so many. Left out before metadata version 5."""
+    dropped_count: bounds.BytesField = 0
+    """How many of its jobs it has given up without a dead letter."""
 
 
 QUEUES_NAMED_MAX: Final = 20

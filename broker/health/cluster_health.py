@@ -13,6 +13,7 @@ from typing import Final
 
 from broker.health.trouble_reasons import (
     NodeView,
+    dropped_job_notices,
     expiry_notices,
     full_disk_reasons,
     known_full_disks,
@@ -116,6 +117,7 @@ def health_of(
             *set_aside_notices(troubles, view),
             *refused_link_notices(view),
             *expiry_notices(troubles),
+            *dropped_job_notices(troubles),
             *moved_group_notices(troubles),
             *(notice for one in stores for notice in one.notices),
         ],

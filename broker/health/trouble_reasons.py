@@ -95,6 +95,18 @@ def expiry_notices(troubles: ClusterTroubles) -> list[str]:
     ]
 
 
+def dropped_job_notices(troubles: ClusterTroubles) -> list[str]:
+    """One notice for each share group that has dropped jobs within the last hour (Q2)."""
+    return [
+        f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
+        f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead letter; "
+        "name a topic for those in its setting errors.deadletterqueue.topic.name, or if it has one, look for "
+        '"jobs dropped" in the log of the partition\'s leader'
+        for queue in troubles.queues or ()
+        if queue.dropped_count
+    ]
+
+
 def moved_group_notices(troubles: ClusterTroubles) -> list[str]:
     """One notice for each consumer group that was moved back within the last hour (G4)."""
     return [

@@ -4,7 +4,8 @@ The names of the classes and of their fields are sent to other brokers. Calls wi
 them, go over the record link.
 """
 
-from typing import Final, NamedTuple
+from enum import IntEnum
+from typing import Final, NamedTuple, TypeAlias
 from uuid import UUID
 
 from msgspec import Struct
@@ -55,6 +56,17 @@ class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
 # ---- from the coordinator to leaders
 
 
+WorkerName: TypeAlias = tuple[str, str]
+"""The address of an HTTP worker, and its User-Agent."""
+
+
+class HttpWorker(NamedTuple):
+    name: WorkerName
+    acquired_count: int
+    idle_ms: int
+    """The time since its last acquire or renewal."""
+
+
 class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """How far a share group is in one partition."""
 
@@ -74,7 +86,9 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     copy_failure: str | None
     http_use: HttpUse
     expired_count_min: int = 0
-    """A leader of release 0.2.0 does not send it."""
+    """A leader of release 0.2.0 does not send it, nor the following ones."""
+    cleared_count: int = 0
+    http_workers: list[HttpWorker] = []
 
 
 class InspectedShare(NamedTuple):
@@ -117,6 +131,7 @@ class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
     presets: Presets | None
     max_records: int
     timeout_ms: int
+    worker: WorkerName | None = None
 
 
 class AcquiredJobs(Struct, frozen=True, array_like=True):
@@ -149,6 +164,7 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     """Whether the worker's answer has records from another leader."""
     is_busy: bool
     """Whether the worker runs other jobs, and so takes no record at its last delivery."""
+    worker: WorkerName | None = None
 
 
 class Settlement(NamedTuple):
@@ -177,6 +193,9 @@ class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
     group_id: str
     settlements: list[Settlement]
     delay_ms: int | None
+    reason: str | None = None
+    """Why the released and the rejected jobs have failed."""
+    worker: WorkerName | None = None
 
 
 class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
@@ -192,3 +211,79 @@ class AppendDeadLetters(BrokerCall[None], frozen=True, array_like=True):
 
     partition: SharedPartition
     batch: bytearray
+
+
+# ---- over the record link, from metadata version 5 on: dead letters
+
+
+class FoundLetter(NamedTuple):
+    """What a record in a topic of dead letters says about itself. Any writer of that topic may have made it up."""
+
+    partition: int
+    offset: int
+    job_topic: str
+    job_partition: int
+    job_offset: int
+    delivery_count: int
+    reason: str
+    seal: str | None
+
+
+class LetterPage(NamedTuple):
+    letters: list[FoundLetter]
+    next_offset: int
+    end_offset: int
+
+
+class ReadDeadLetters(BrokerCall[LetterPage], frozen=True, array_like=True):
+    """Read the next letters of a group, at the leader of a partition of its topic of dead letters."""
+
+    group_id: str
+    partition: SharedPartition
+    offset: int
+    end_offset: int | None
+    """None for the high watermark."""
+
+
+class LetterAction(IntEnum):
+    LOOK = 0
+    RETRY = 1
+    DISCARD = 2
+
+
+class LetterFate(IntEnum):
+    WAITING = 1
+    """It could be tried again, and the call only looks."""
+    CLEARED = 2
+    """The call has made its record a job again, or has discarded it."""
+    CLEARED_BEFORE = 3
+    """It no longer waits, or is a second copy that never did."""
+    GONE = 4
+    UNKNOWN = 5
+    UNSEALED = 6
+    NO_SPACE = 7
+    SCATTERED = 8
+
+
+class LetterClaim(NamedTuple):
+    offset: int
+    """That of the job."""
+    seal: str | None
+
+
+class ReviewLetters(BrokerCall[list[LetterFate]], frozen=True, array_like=True):
+    """Judge letters at the leader of their jobs' partition; answered when what it has changed is stored."""
+
+    group_id: str
+    partition: SharedPartition
+    action: LetterAction
+    claims: list[LetterClaim]
+    is_chosen: bool
+    """Whether a person has named each letter."""
+
+
+class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):
+    """Discard all letters of the jobs of a partition; answered with their number."""
+
+    group_id: str
+    partition: SharedPartition

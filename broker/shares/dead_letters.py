@@ -4,31 +4,38 @@ A copy has the record's own headers, and after them those that say where it come
 succeeds, so a failure of a broker may leave two. Invariant (Q2): a record is finished only when its copy is committed.
 """
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from broker.groups.share.settings import ShareSettings
 from broker.groups.share.state import RecordState, SharedPartition
+from broker.replication.fetched import visible_batches
 from broker.replication.replica import ACKS_ALL, Replica
-from broker.shares.calls import AppendDeadLetters
+from broker.shares.calls import AppendDeadLetters, FoundLetter, LetterPage, ReadDeadLetters
 from broker.shares.context import ShareContext
 from logstore.append_rules import check_append
+from logstore.log_answers import DamagedRangeError
 from logstore.log_config import FOREVER_MS, TimestampType
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import TAKES_DEAD_LETTERS
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import assemble_batch, stamp_log_append_time
-from wire.records import TIMESTAMP_MAX, encode_headers, invalid, read_varint, varint
+from wire.records import TIMESTAMP_MAX, Record, TooManyHeadersError, encode_headers, invalid, read_varint, varint
 
 HEADER_PREFIX: Final = "__dlq.errors."
 OWN_HEADER_PREFIX: Final = b"__dlq.original."
 """Replaces `HEADER_PREFIX` in a record's own headers, so that no producer can forge those of the broker."""
 APPEND_TIMEOUT_MS: Final = 5_000
 GRACE_S: Final = 1.0
+REASON_LENGTH_MAX: Final = 500
+PAGE_BYTES: Final = 256 * 1024
+PAGE_OFFSETS: Final = 500
 MESSAGES: Final = {
     RecordState.REJECTED: "a worker has rejected the record",
     RecordState.EXHAUSTED: "the record has used up its deliveries",
 }
+_NUMBERS: Final = ("partition", "offset", "delivery.count")
 _NO_KEY_AND_VALUE: Final = varint(-1) * 2
 
 
@@ -42,17 +49,28 @@ class Letter(NamedTuple):
     timestamp_ms: int
     fields: bytes
     """The encoded key, value and headers."""
+    number: int | None = None
+    """That of its seal."""
 
 
-def letter_of(
-    record: tuple[int, bytes], origin: Origin, facts: tuple[int, int, RecordState], *, copies_record: bool
-) -> Letter:
-    """The copy of a record of `JobBatch.record`; `facts`: its offset, delivery count and state.
+class Facts(NamedTuple):
+    """What a letter says about its job."""
+
+    offset: int
+    delivery_count: int
+    state: RecordState
+    reason: str | None
+    seal: tuple[int, str] | None
+    """The letter's number, and the text of its header."""
+
+
+def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies_record: bool) -> Letter:
+    """The copy of a record of `JobBatch.record`.
 
     Raises RefusedError(INVALID_RECORD).
     """
     timestamp_ms, fields = record
-    offset, delivery_count, state = facts
+    offset, delivery_count, state, reason, seal = facts
     try:
         key_bytes, at = read_varint(fields, 0)
         value_bytes, at = read_varint(fields, at + max(key_bytes, 0))
@@ -68,10 +86,14 @@ def letter_of(
         "delivery.count": delivery_count,
         "message": MESSAGES[state],
     }
+    if reason is not None:
+        added["reason"] = reason
+    if seal is not None:
+        added = {"seal": seal[1], **added}
     headers = encode_headers([(HEADER_PREFIX + name, str(value).encode()) for name, value in added.items()])
     content = fields[:value_end] if copies_record else _NO_KEY_AND_VALUE
     pieces = (content, varint(count + len(added)), _renamed(fields[at:], count), headers[len(varint(len(added))) :])
-    return Letter(max(-1, min(timestamp_ms, TIMESTAMP_MAX)), b"".join(pieces))
+    return Letter(max(-1, min(timestamp_ms, TIMESTAMP_MAX)), b"".join(pieces), None if seal is None else seal[0])
 
 
 def _renamed(headers: bytes, count: int) -> bytes:
@@ -99,7 +121,7 @@ def _renamed(headers: bytes, count: int) -> bytes:
 
 def _batch_of(letters: list[Letter]) -> bytearray:
     base_ms, parts = letters[0].timestamp_ms, []
-    for index, (timestamp_ms, fields) in enumerate(letters):
+    for index, (timestamp_ms, fields, _) in enumerate(letters):
         head = b"\x00" + varint(timestamp_ms - base_ms) + varint(index)
         parts += [varint(len(head) + len(fields)), head, fields]
     return assemble_batch(parts, count=len(letters), timestamps=(base_ms, max(one.timestamp_ms for one in letters)))
@@ -135,3 +157,49 @@ async def append_letters(replica: Replica, batch: bytearray, *, now_ms: int) -> 
         stamp_log_append_time(batch, 0, timestamp_ms=now_ms)
         checked.batches[0].max_timestamp = now_ms
     await replica.append(batch, acks=ACKS_ALL, timeout_ms=APPEND_TIMEOUT_MS, checked=checked)
+
+
+async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
+    """Read some letters of a group as the leader of the topic of dead letters, and pass over all other records."""
+    high_watermark = replica.latest_offset(committed_only=False)
+    first = max(call.offset, replica.earliest_offset)
+    end_offset = high_watermark if call.end_offset is None else min(call.end_offset, high_watermark)
+    if first >= end_offset:
+        return LetterPage([], end_offset, end_offset)
+    try:
+        fetched = await replica.fetch(first, max_bytes=PAGE_BYTES, max_offsets=PAGE_OFFSETS)
+    except DamagedRangeError as damaged:
+        return LetterPage([], damaged.next_offset, end_offset)
+    next_offset, letters = min(fetched.slice.next_offset, first + PAGE_OFFSETS, end_offset), list[FoundLetter]()
+    for batch in visible_batches(fetched):
+        try:
+            for records in batch.record_runs(first, PAGE_OFFSETS):
+                wanted = (record for record in records if first <= record.offset < next_offset)
+                letters += filter(None, (_parse_letter(record, call) for record in wanted))
+        except TooManyHeadersError as error:
+            unreadable_offset = batch.base_offset + error.offset_delta
+            if first <= unreadable_offset < next_offset:
+                return LetterPage(letters, unreadable_offset + 1, end_offset)
+        except RefusedError:  # a broker builds no malformed batch, so this one has no letters
+            continue
+    return LetterPage(letters, next_offset, end_offset)
+
+
+def _parse_letter(record: Record, call: ReadDeadLetters) -> FoundLetter | None:
+    """None unless the record claims to be a letter of the group."""
+    facts = {
+        name.removeprefix(HEADER_PREFIX): content.decode(errors="replace")
+        for name, content in record.headers
+        if name.startswith(HEADER_PREFIX) and content is not None
+    }
+    if facts.get("group") == call.group_id:
+        with suppress(KeyError, ValueError):
+            partition, offset, delivery_count = (int(facts[name][:18]) for name in _NUMBERS)
+            topic, reason = (
+                facts["topic"][:REASON_LENGTH_MAX],
+                facts.get("reason", facts["message"])[:REASON_LENGTH_MAX],
+            )
+            seal = facts["seal"][:REASON_LENGTH_MAX] if "seal" in facts else None
+            place = call.partition.partition, record.offset
+            return FoundLetter(*place, topic, partition, offset, delivery_count, reason, seal)
+    return None

@@ -20,18 +20,26 @@ from broker.shares.calls import (
     Acquisition,
     AppendDeadLetters,
     AwaitJobs,
+    DiscardLetters,
     DropShares,
     GiveBackJobs,
     InspectedShare,
     InspectShares,
+    LetterFate,
+    LetterPage,
+    ReadDeadLetters,
+    ReviewLetters,
     SettleJobs,
+    Settlement,
     ShareProgress,
     Unsettled,
+    WorkerName,
 )
 from broker.shares.context import ShareContext
-from broker.shares.dead_letters import append_letters
+from broker.shares.dead_letters import append_letters, read_letters
 from broker.shares.job_finder import SPANS_MAX, Acquired
 from broker.shares.job_log import KeptReads
+from broker.shares.letter_review import discard_all, review_letters
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
 from broker.steps import Pace
@@ -47,7 +55,7 @@ REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
 """A queue that no worker and no coordinator has asked for so long belongs to a deleted group."""
 EXPIRY_SHOWN_MS: Final = 3_600_000
-"""How long health warns of records that left the log unfinished."""
+"""How long health warns of records that left the log unfinished, or were dropped."""
 LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
 
 
@@ -96,7 +104,7 @@ class ShareLeader:
     # ---- HTTP workers
 
     async def _queues_for_http(
-        self, group_id: str, partitions: list[SharedPartition], presets: Presets | None
+        self, group_id: str, partitions: list[SharedPartition], presets: Presets | None, worker: WorkerName | None
     ) -> list[Queue]:
         """The open queues; raises RefusedError if there is none, or if the group must be enlisted."""
         queues, refusal = [], None
@@ -110,6 +118,7 @@ class ShareLeader:
         for queue in queues:
             queue.set_presets(presets)
             queue.http_used_ms = now_ms
+            queue.http_workers.note(worker, now_ms)
             if not queue.is_open:
                 refusal = queue.unavailable_error()
                 if refusal.code is ErrorCode.GROUP_ID_NOT_FOUND:
@@ -121,7 +130,7 @@ class ShareLeader:
         return queues
 
     async def await_jobs(self, call: AwaitJobs) -> bool | int:
-        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
+        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
         if (ready_count := sum(queue.has_work() for queue in queues)) or not call.timeout_ms:
             return ready_count if self._context.has_version_5 else bool(ready_count)
         waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
@@ -133,7 +142,7 @@ class ShareLeader:
             waiter.leave()
 
     async def acquire_jobs(self, call: AcquireJobs) -> Acquisition:
-        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets)
+        queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
         budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
         budget.has_records = call.has_records
         taken: list[tuple[Queue, Acquired, int]] = []
@@ -156,6 +165,7 @@ class ShareLeader:
             if queue.is_open and queue.is_saved(sequence):
                 queue.deliver(one)
                 lock, spans = one.lock, list[tuple[int, int, int]](one.spans)
+                queue.http_workers.note(call.worker, queue.used_ms, (lock.epoch, lock.number))
                 limits = lock.duration_ms, queue.settings.deliveries_max
                 jobs.append(
                     AcquiredJobs(queue.partition, (lock.epoch, lock.number), spans, b"".join(one.batches), *limits)
@@ -180,6 +190,8 @@ class ShareLeader:
             queue = queues[partition]
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()
+                if verdict == Verdict.RENEW or (call.reason and verdict != Verdict.ACCEPT):
+                    _note_worker(queue, call, Settlement(partition, lock_id, verdict, first, end), now_ms)
                 ended.append(queue.core.settle_by_lock((first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms))
                 sequences[queue] = queue.changed()  # also for a refusal: the lock may be that of a later leader
             else:
@@ -205,6 +217,24 @@ class ShareLeader:
     async def append_dead_letters(self, call: AppendDeadLetters) -> None:
         replica = self._context.node.replica(*call.partition)
         await append_letters(replica, call.batch, now_ms=self._context.node.clock.wall_ms())
+
+    # ---- operators and their dead letters
+
+    async def read_dead_letters(self, call: ReadDeadLetters) -> LetterPage:
+        return await read_letters(self._context.node.replica(*call.partition), call)
+
+    async def review_letters(self, call: ReviewLetters) -> list[LetterFate]:
+        return await review_letters(await self._open_queue(call.group_id, call.partition), call)
+
+    async def discard_letters(self, call: DiscardLetters) -> int:
+        return await discard_all(await self._open_queue(call.group_id, call.partition))
+
+    async def _open_queue(self, group_id: str, partition: SharedPartition) -> Queue:
+        queue = self.queue(group_id, partition)
+        await _wait_until_open([queue])
+        if not queue.is_open:
+            raise queue.unavailable_error()
+        return queue
 
     # ---- coordinators
 
@@ -264,6 +294,8 @@ class ShareLeader:
                     queue.close_as_follower()
                 if queue.is_closed:
                     del group.queues[partition]
+                else:
+                    queue.current_http_workers()  # forgets ended locks, also while no coordinator asks
             if not group.queues:
                 del self._groups[group_id]
             troubles += _troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
@@ -278,8 +310,19 @@ class ShareLeader:
                 queue.close_as_follower()
 
 
+def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms: float) -> None:
+    """Note who renews a lock, or why its jobs have failed; a lock that has ended says nothing (Q3)."""
+    for lock_id, offsets in queue.core.http_locks(settlement.first, settlement.end):
+        if lock_id != settlement.lock_id:
+            continue
+        if settlement.verdict == Verdict.RENEW:
+            queue.http_workers.note(call.worker, now_ms, lock_id)
+        elif call.reason:
+            queue.letters.note_reason(offsets, call.reason)
+
+
 def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
-    """The first partition of a group whose dead letters wait, and the first that has lost records of late."""
+    """The first partition of a group whose dead letters wait, and the first that have lost or dropped jobs of late."""
     waiting = (
         QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, one.copy_failure[:REASON_SHOWN_MAX])
         for one in queues
@@ -295,7 +338,12 @@ def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
         for one in queues
         if one.core.expired_count and abs(wall_ms - one.core.expired_at_ms) < EXPIRY_SHOWN_MS
     )
-    return [trouble for trouble in (next(waiting, None), next(lost, None)) if trouble is not None]
+    dropped = (
+        QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, dropped_count=queue.core.dropped_count)
+        for queue in queues
+        if queue.core.dropped_count and abs(wall_ms - queue.dropped_at_ms) < EXPIRY_SHOWN_MS
+    )
+    return [trouble for trouble in (next(waiting, None), next(lost, None), next(dropped, None)) if trouble is not None]
 
 
 async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:

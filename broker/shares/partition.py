@@ -3,7 +3,7 @@
 It knows offsets only, and keeps the unfinished ones as runs of equal records. Its driver (`queue.py`) says which
 offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20); only the stored form
 has wall times. Invariants:
-- Q1: a record that is accepted or rejected is never available again;
+- Q1: a record that is accepted or rejected is never available again, unless an operator tries its dead letter;
 - Q2: a record ends by an accept, or is counted as dead, dropped or expired;
 - Q3: a record has at most one lock, and only that lock changes it;
 - Q5: a delayed record is not available before its time, and there are never more runs than unfinished records.
@@ -11,6 +11,7 @@ has wall times. Invariants:
 
 import math
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -324,7 +325,28 @@ class SharePartition:
                 end_ms = max(end_ms, min(run.due_ms, now_ms + run.lock.duration_ms))
         return end_ms
 
+    def http_locks(self, first: int, end: int) -> Iterator[tuple[tuple[int, int], range]]:
+        """The epoch and number of each HTTP worker's lock among these offsets, with the offsets that have it."""
+        for index in range(max(0, bisect_right(self._firsts, first) - 1), bisect_right(self._firsts, end - 1)):
+            run = self._runs[index]
+            if run.lock is not None and run.lock.member_id is None:
+                yield (run.lock.epoch, run.lock.number), range(max(first, run.first), min(end, run.end))
+
     # ---- dead letters
+
+    def is_unfinished(self, offset: int) -> bool:
+        """Whether an offset below `next_offset` is still a job."""
+        index = bisect_right(self._firsts, offset)
+        return index > 0 and offset < self._runs[index - 1].end
+
+    def revive(self, offset: int) -> None:
+        """Make a finished record available again, with all its deliveries."""
+        assert offset < self.next_offset, (offset, self.next_offset)
+        assert not self.is_unfinished(offset), offset
+        index = bisect_right(self._firsts, offset)
+        self._add(offset, offset + 1, 0)
+        self._runs.insert(index, self._runs.pop())
+        self._firsts.insert(index, self._firsts.pop())
 
     def dead_letters(self) -> list[tuple[Span, RecordState]]:
         """The records that wait to be copied."""

@@ -12,18 +12,20 @@ import asyncio
 import itertools
 from typing import Final, Protocol
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, structs
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
 from broker.replication.replica import Replica
 from broker.shares.budget import Budget
-from broker.shares.calls import OpenShare, ShareProgress
+from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
 from broker.shares.context import ShareContext
-from broker.shares.dead_letters import Letter, Origin, letter_of, send_letters
+from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
+from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import READS_MAX, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
+from broker.shares.letter_book import LetterBook
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from kraft.background.backoff import Backoff
@@ -72,6 +74,11 @@ class Queue:
         self.used_ms = context.node.clock.monotonic_ms()
         self.http_used_ms: float | None = None
         self.copy_failure: str | None = None
+        self.letters = LetterBook(ShareState())
+        self.http_workers = HttpWorkers()
+        self.dropped_at_ms = -1
+        """The wall time at which a job was last dropped."""
+        self._noted_dropped_count = 0
         self._context = context
         self._clock = context.node.clock
         self._saved_sequence = 0
@@ -131,6 +138,8 @@ class Queue:
             core.next_offset = max(core.next_offset, replica.earliest_offset)
         self.core, self._finder = core, JobFinder(core, replica, self._log)
         self._finder.note_whole_offsets()
+        self.letters = LetterBook(state)
+        self.dropped_at_ms, self._noted_dropped_count = state.dropped_at_ms, state.dropped_count
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
         if state.log_epoch < 0 or core.next_offset != state.next_offset:
@@ -218,6 +227,13 @@ class Queue:
         now_ms = self._clock.monotonic_ms()
         wall_ms = self._clock.wall_ms() if self._context.has_version_5 else None
         state = self.core.stored(now_ms, sequence=self.sequence, log_epoch=self.leader_epoch, wall_ms=wall_ms)
+        if self.core.dropped_count > self._noted_dropped_count:
+            self.dropped_at_ms, self._noted_dropped_count = self._clock.wall_ms(), self.core.dropped_count
+        self.letters.forget_reasons(self.core.is_unfinished)
+        if self._context.has_version_5:
+            state = self.letters.stored_in(state)
+            if state.dropped_at_ms != self.dropped_at_ms:
+                state = structs.replace(state, dropped_at_ms=self.dropped_at_ms)
         return SavedShare(self.partition, state, self._http_use(now_ms))
 
     def on_saved(self, sequence: int) -> None:
@@ -380,6 +396,8 @@ class Queue:
         self._copying = self.copy_failure = None
 
     async def _copy_some(self) -> None:
+        if self._context.has_version_5 and self.letters.begin_sealing(self._random_number(), self._random_number()):
+            self.changed()  # the key is stored before a letter has its seal
         sequence, dying = self.sequence, self.core.dead_letters()
         await self.writer.wait_until_saved()
         if not self.is_saved(sequence):
@@ -394,11 +412,17 @@ class Queue:
         self._store_if_changed()
         if letters:
             await send_letters(self._context, self.settings, origin, list(letters.values()))
-            for offset in letters:
+            for offset, letter in letters.items():
+                if letter.number is not None and self.core.is_unfinished(offset):
+                    self.letters.add(letter.number, offset)
                 self.core.finish_dead_letters(offset, offset + 1)
             self.changed()
         elif self._finder.failure is not None:
             raise self._finder.failure
+
+    def _random_number(self) -> int:
+        """A positive number of 61 bits: the low ones of a UUID, which are all random."""
+        return self._context.node.machine.new_id().int % 2**61 + 1
 
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
         """The copies of the first records, by offset."""
@@ -414,7 +438,9 @@ class Queue:
                     return letters
                 if (found := jobs.find(offset, end, wall_ms)) is not None:
                     try:
-                        record, facts = found.batch.record(offset), (offset, delivery_count, state)
+                        record = found.batch.record(offset)
+                        seal = self.letters.new_seal(offset, record[1])
+                        facts = Facts(offset, delivery_count, state, self.letters.reason(offset), seal)
                         letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
                         size_bytes += len(letters[offset].fields)
                     except RefusedError as unreadable:
@@ -446,7 +472,14 @@ class Queue:
             copy_failure=self.copy_failure,
             http_use=self._http_use(self._clock.monotonic_ms()),
             expired_count_min=core.expired_count_min,
+            cleared_count=self.letters.cleared_count,
+            http_workers=self.current_http_workers(),
         )
+
+    def current_http_workers(self) -> list[HttpWorker]:
+        """The HTTP workers that hold locks or have asked of late; the others are forgotten."""
+        locks = self.core.http_locks(0, self.core.next_offset)
+        return self.http_workers.forget_ended(locks, self._clock.monotonic_ms())
 
     @property
     def expired_count_min(self) -> int | UnsetType:

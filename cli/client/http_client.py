@@ -129,6 +129,8 @@ class HttpClient:
         """In the order in which they are tried."""
         self._contexts: dict[tuple[Path | None, str | None], ssl.SSLContext] = {}
         self.timeout_s = timeout_s
+        self.user_agent: str | None = None
+        """For the requests of `send`."""
         self._connection: http.client.HTTPConnection | None = None
 
     @classmethod
@@ -176,6 +178,8 @@ class HttpClient:
         """Send a JSON document and return that of the answer; `how` has further arguments of `request`."""
         body = json.dumps(document).encode()
         headers = {"Content-Type": "application/json"}
+        if self.user_agent is not None:
+            headers["User-Agent"] = self.user_agent
         return self.request(method, path, body=body, headers=headers, repeatable=repeatable, **how).document()
 
     def request(

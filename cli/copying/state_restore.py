@@ -232,7 +232,10 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
                 if jobs.first_offset < end
             ],
         }
-        del partition["has_presets"]
+        del partition["has_presets"], partition["letters"]
+        if queue.letters is not None:
+            partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
+            entries_count += len(queue.letters.waiting)
         partitions.append(partition)
         entries_count += 1 + len(queue.unfinished)
         if entries_count >= offsets_at_once(group_id) or index == len(kept) - 1:

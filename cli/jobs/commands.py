@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
 from cli.jobs import job_processes
+from cli.jobs.error_output import ErrorOutput
 from cli.jobs.job_processes import RUN_ID_VARIABLE, Run, end_runs
 from cli.records.record_format import ConsumedRecord, json_headers
 from cli.terminal.rendering import json_text
@@ -39,6 +40,7 @@ class Command:
 
     process: subprocess.Popen[bytes]
     run: Run
+    errors: ErrorOutput
     ending: threading.Lock = field(default_factory=threading.Lock)
     """Held while a thread ends the command's processes."""
     is_ended: bool = False
@@ -87,11 +89,13 @@ class Commands:
         process = subprocess.Popen(  # noqa: S603 - the user's command
             arguments,
             stdin=value,
+            stderr=subprocess.PIPE,
             env=environment | {RUN_ID_VARIABLE: run_id.encode()},
             start_new_session=True,
             preexec_fn=lambda: self._inform_guard(Run(os.getpid(), run_id)),  # noqa: PLW1509 - one write, with no lock
         )
-        command = Command(process, Run(process.pid, run_id))
+        assert process.stderr is not None
+        command = Command(process, Run(process.pid, run_id), ErrorOutput(process.stderr))
         self._running.add(command)
         return command
 

@@ -7,6 +7,7 @@ lost only when the cluster says so, or when no node has answered for as long as 
 import threading
 import time
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Final
 
 from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
@@ -33,7 +34,7 @@ class JobLock:
         self._lock_s = lock_s
         self._answered_s = time.monotonic()
 
-    def send(self, client: HttpClient, verdict: str, should_give_up: Callable[[], bool], **more: int) -> bool:
+    def send(self, client: HttpClient, verdict: str, should_give_up: Callable[[], bool], **more: object) -> bool:
         """Send `accept`, `release`, `reject` or `renew` until it is stored; False if it was given up.
 
         Raises LockLostError.
@@ -50,10 +51,13 @@ class JobLock:
         while not has_ended.wait(self.renewal_s):
             self.send(client, "renew", has_ended.is_set)
 
-    def _attempt(self, client: HttpClient, request: object) -> bool:
+    def _attempt(self, client: HttpClient, request: dict[str, object]) -> bool:
         try:
             failures = client.send("POST", self._path, request, repeatable=True, retry=False)["failures"]
         except Failure as failure:
+            if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.BAD_REQUEST and "reason" in request:
+                del request["reason"]  # a node of release 0.2.0 knows none
+                return self._attempt(client, request)
             if failure.exit_code is not ExitCode.UNAVAILABLE:
                 raise LockLostError(failure.message) from None
             if isinstance(failure, RequestFailure):

@@ -6,7 +6,9 @@ so that a job which kills the worker takes no other along.
 """
 
 import contextlib
+import os
 import signal
+import socket
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -53,6 +55,7 @@ class Worker:
     ) -> None:
         self._invocation = invocation
         self._client = client
+        client.user_agent = f"kraft work (pid {os.getpid()} on {socket.gethostname()})"  # its name in the console
         self._path = f"{CLUSTER}/share-groups/{segment(group_id)}"
         self._topics = topics
         self._slots = slots
@@ -143,6 +146,11 @@ class Worker:
             settings = self._client.request("GET", self._path, retry=False).document()["settings"]
         except Failure:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
+        if not settings["errors.deadletterqueue.topic.name"]:
+            self._invocation.notice(
+                "kraft: the group has no dead letters, so a job that it gives up is dropped. To keep such jobs, name a "
+                "topic in errors.deadletterqueue.topic.name with kraft group config."
+            )
         if self._slots > 1 and settings["share.delivery.count.limit"] == "1":
             self._invocation.notice(
                 f"kraft: -j {self._slots} runs one job at a time: with share.delivery.count.limit=1 every job is a "
@@ -228,32 +236,34 @@ class Worker:
             lock.send(client, "release", lambda: True, delay_ms=0)
             raise
         if command is None:
-            return self._send_verdict(client, lock, -signal.SIGKILL.value)
+            return self._send_verdict(client, lock, -signal.SIGKILL.value, "")
         try:
-            return self._send_verdict(client, lock, self._await_exit(lock, command))
+            return self._send_verdict(client, lock, *self._await_exit(lock, command))
         except LockLostError:
             self._end(command)  # also after exit code 0: the job was not accepted, so it will run again
             raise
         finally:
             self._commands.forget(command)
 
-    def _await_exit(self, lock: JobLock, command: Command) -> int:
-        """Keep the lock while the command runs; returns the exit code. Raises LockLostError."""
+    def _await_exit(self, lock: JobLock, command: Command) -> tuple[int, str]:
+        """Keep the lock while the command runs; returns its exit code and last line of errors. Raises LockLostError."""
         has_ended, losses = threading.Event(), list[LockLostError]()
         threading.Thread(target=self._keep, args=(lock, command, has_ended, losses), daemon=True).start()
         code = self._commands.wait(command)
+        last_line = command.errors.last_line()
         if code:
             self._end(command)  # under the lock, or its children would go on beside the next delivery
         has_ended.set()
         if losses:
             raise LockLostError(f"its command was ended: {losses[0]}")
-        return code
+        return code, last_line
 
-    def _send_verdict(self, client: HttpClient, lock: JobLock, code: int) -> int:
+    def _send_verdict(self, client: HttpClient, lock: JobLock, code: int, last_line: str) -> int:
         """Store the verdict that the exit code means, and return the code. Raises LockLostError."""
         verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
         ended_s = time.monotonic()
-        if not lock.send(client, verdict, lambda: self._is_overdue(ended_s)):
+        more = {"reason": f"{_exit_text(code)}: {last_line}" if last_line else _exit_text(code)} if code else {}
+        if not lock.send(client, verdict, lambda: self._is_overdue(ended_s), **more):
             raise LockLostError(f"the cluster has not confirmed the {verdict}")
         return code
 
@@ -281,7 +291,7 @@ class Worker:
 
     def _report(self, name: str, code: int, document: Document) -> None:
         if code:
-            how = f"exit code {code}" if code > 0 else signal.strsignal(-code)
+            how = _exit_text(code)
             is_given_up = code == REJECT_CODE or document["is_last_delivery"]
             self._invocation.notice(f"kraft: {name}: {how}, {'given up' if is_given_up else 'it will run again'}")
 
@@ -291,7 +301,12 @@ class Worker:
             client = self._spare_clients.get_nowait()
         except Empty:
             client = HttpClient(self._servers)
+            client.user_agent = self._client.user_agent
         try:
             yield client
         finally:
             self._spare_clients.put(client)
+
+
+def _exit_text(code: int) -> str:
+    return f"exit code {code}" if code > 0 else signal.strsignal(-code) or f"signal {-code}"

@@ -92,6 +92,8 @@ QUEUES: Final = (
     _Column("ACQUIRED", _number("acquired_count")),
     _Column("DELAYED", _number("delayed_count")),
     _Column("DEAD", _number("dead_count")),
+    _Column("DROPPED", _number("dropped_count")),
+    _Column("EXPIRED", _number("expired_count")),
     _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)

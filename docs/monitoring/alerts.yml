@@ -68,3 +68,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and loses ground"
+      - alert: KraftJobsLost
+        # `increase` would miss the jobs that a group loses before its first scrape.
+        expr: |
+          sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total{end!="dead"}) > 0
+          unless sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)
+          <= sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total offset 1h)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs of queue {{ $labels.sharegroup }} in {{ $labels.topic }} were {{ $labels.end }} without a dead letter: see `kraft status`"
+      - alert: KraftDeadLettersWait
+        expr: sum by (job, sharegroup) (kraft_share_group_dead_letters) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} dead letters wait: see `kraft group retry {{ $labels.sharegroup }} --dry-run`"

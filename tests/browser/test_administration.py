@@ -148,6 +148,16 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     ask(cluster, "POST", "/share-groups/senders/records:acquire", wanted)
     await tab.goto(address(cluster, "/console/groups?group=senders"))
     await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+    await expect(tab.get_by_role("table", name="Workers")).to_contain_text("HTTP2")
+    await expect(tab.get_by_role("table", name="Settings")).to_contain_text("dlq.senders")
+    (job,) = ask(cluster, "POST", "/share-groups/senders/records:acquire", {"topics": ["mails"]})["records"]
+    ask(
+        cluster, "POST", "/share-groups/senders/records:acknowledge", {"reject": [job["receipt"]], "reason": "<b>x</b>"}
+    )
+    await expect(tab.get_by_role("table", name="Dead letters")).to_contain_text("<b>x</b>")
+    await button(tab, "Try all again").click()
+    await button(tab.get_by_role("dialog"), "Try again").click()
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
 
 
 async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab, cluster):

@@ -31,9 +31,9 @@ class QueueCounts(Answer):
     """Of the first record that is not finished, in ms since 1970; null also without one."""
     oldest_age_ms: int | None
     dead_count: int
-    """Copied to the dead letters, since the group began or was reset; the next two count from then too."""
+    """Dead letters that wait for a person: they were neither tried again nor discarded."""
     dropped_count: int
-    """Given up without a copy."""
+    """Given up without a copy, since the group began or was reset; the next one counts from then too."""
     expired_count: int
     """Removed from the topic before they were finished, by retention, a trim or compaction: at most so many."""
     expired_count_min: int

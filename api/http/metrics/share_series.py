@@ -24,6 +24,7 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     lost = Family(
         "kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or (at most) expired."
     )
+    letters = gauge("kraft_share_group_dead_letters", "Dead letters that were neither tried again nor discarded.")
     coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))
@@ -33,7 +34,10 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     )
     for group_id, topic, views in islice(pairs, SERIES_MAX):
         counts, names = counts_of(views, now_ms), {"sharegroup": group_id, "topic": topic}
-        for end in ("dead", "dropped", "expired"):
+        cleared_count = sum((view.progress or view.state).cleared_count for view in views)
+        lost.add(counts.dead_count + cleared_count, labels_of(**names, end="dead"))  # a counter must not fall
+        letters.add(counts.dead_count, labels_of(**names))
+        for end in ("dropped", "expired"):
             lost.add(getattr(counts, f"{end}_count"), labels_of(**names, end=end))
         if counts.lag is not None:
             lag.add(counts.lag, labels_of(**names))
@@ -41,4 +45,4 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
             for state in ("waiting", "acquired", "delayed", "dying"):
                 jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
         await turns.pause_if_due()
-    return [lag, jobs, age, lost]
+    return [lag, jobs, age, lost, letters]

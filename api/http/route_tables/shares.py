@@ -6,7 +6,7 @@ from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP, SEE_GROUPS, SEE_OFF
 from api.http.groups import group_listing, group_offsets
 from api.http.routing.path_templates import CLUSTER, SHARE_GROUP
 from api.http.routing.route import Route
-from api.http.shares import acknowledge, acquire, acquired_records, restore, share_groups
+from api.http.shares import acknowledge, acquire, acquired_records, dead_letters, restore, share_groups
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
 
@@ -16,7 +16,7 @@ CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, Place.CR
 
 
 def routes() -> list[Route]:
-    return [*_workers(), *_operators()]
+    return [*_workers(), *_operators(), *_dead_letters()]
 
 
 def _workers() -> list[Route]:
@@ -118,6 +118,38 @@ def _operators() -> list[Route]:
             summary="Delete a share group; its topic of dead letters stays.",
             answers={204: None},
             errors=IN_USE,
+            path_values=NAMES,
+        ),
+    ]
+
+
+def _dead_letters() -> list[Route]:
+    errors = {409: "the group has no topic of dead letters"}
+    return [
+        Route(
+            "GET",
+            SHARE_GROUP + "/dead-letters",
+            dead_letters.get_dead_letters,
+            needs=SEE_OFFSETS,
+            name="listKraftShareGroupDeadLetters",
+            summary="List the dead letters that wait, with their reasons.",
+            query=dead_letters.DeadLetterQuery,
+            answers={200: dead_letters.DeadLetterList},
+            errors=errors,
+            path_values=NAMES,
+        ),
+        Route(
+            "POST",
+            SHARE_GROUP + "/dead-letters:retry",
+            dead_letters.post_retry,
+            needs=READ_IN_GROUP,
+            name="retryKraftShareGroupDeadLetters",
+            summary="Make the original records of all or of chosen dead letters jobs again.",
+            about="Workers may run meanwhile. A letter whose record is gone is named and kept.",
+            body=dead_letters.RetryRequest,
+            example={},
+            answers={200: dead_letters.RetryResponse},
+            errors=errors,
             path_values=NAMES,
         ),
     ]

@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Annotated, Final
 
 from aiohttp import web
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, Outcome, bad_request
@@ -18,11 +18,12 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, group_of
 from api.http.routing.declared_input import json_body_of
 from api.http.routing.paths import check_cluster
-from api.http.shares.acquire import GRACE_S, RECORDS_MAX
+from api.http.shares.acquire import GRACE_S, RECORDS_MAX, worker_name
 from api.http.shares.receipts import ReceiptLock, read_lock, split_receipt
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import Verdict
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, SettleJobs, Settlement, Unsettled
+from broker.shares.dead_letters import REASON_LENGTH_MAX
 from broker.steps import Pace
 from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
@@ -53,6 +54,8 @@ class AcknowledgeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True)
     """Begin the lock again; from now on it outlives the partition's leader."""
     delay_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)] | None = None
     """For `release`, instead of the group's delay."""
+    reason: str | None = None
+    """For `release` and `reject`: why the jobs have failed. A dead letter has the last one, cut to 500 characters."""
 
 
 class AcknowledgeSuccess(Struct, gc=False, forbid_unknown_fields=True):
@@ -89,9 +92,11 @@ async def post_acknowledge(request: web.Request) -> web.StreamResponse:
     topic_ids = {one.partition.topic_id for one in settlements} & topics.keys()
     client_rights().check(ResourceType.TOPIC, [topics[topic_id].name for topic_id in topic_ids], are_named=False)
     failures: Failures = {}
+    reason = wanted.reason and wanted.reason[:REASON_LENGTH_MAX]
+    worker = worker_name(request) if wanted.renew else None
     for start in range(0, len(settlements), SETTLEMENTS_AT_ONCE):
         known = [one for one in settlements[start : start + SETTLEMENTS_AT_ONCE] if one.partition.topic_id in topic_ids]
-        await _settle(context, SettleJobs(group_id, known, wanted.delay_ms), failures)
+        await _settle(context, SettleJobs(group_id, known, wanted.delay_ms, reason, worker), failures)
     for one in settlements:
         if one.partition.topic_id not in topic_ids:
             _fail(failures, one, (one.first, one.end), (TOPIC_NOT_FOUND, "its topic has been deleted"))
@@ -164,7 +169,7 @@ async def _settle(context: Context, call: SettleJobs, failures: Failures) -> Non
             topic_id, index = one.partition
             leader = image.partition(topic_id, index) and node.presumed_leader(image, image.topics[topic_id], index)
             by_leader.setdefault(leader.broker_id if leader else None, []).append(one)
-        calls = [_ask(context, at, SettleJobs(call.group_id, own, call.delay_ms)) for at, own in by_leader.items()]
+        calls = [_ask(context, at, structs.replace(call, settlements=own)) for at, own in by_leader.items()]
         answers = [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
         left, is_last = [], context.is_draining or loop.time() + backoff.next_s > give_up_s
         for own, unsettled in zip(by_leader.values(), answers, strict=True):

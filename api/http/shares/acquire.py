@@ -31,7 +31,7 @@ from api.http.shares.acquired_records import AcquiredRecords, acquired_records
 from api.http.shares.enlistment import enlist
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
-from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, AcquiredJobs, AcquireJobs, AwaitJobs, GiveBackJobs
+from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, AcquiredJobs, AcquireJobs, AwaitJobs, GiveBackJobs, WorkerName
 from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.group_configs import TIME_MS_MIN, WAIT_MS_MAX
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from metadata.image import Topic
 
 TOPICS_MAX: Final = 100
+AGENT_LENGTH_MAX: Final = 100
 RECORDS_MAX: Final = 10_000
 ANSWER_BYTES_MAX: Final = 4 * 2**20
 PROBE_S: Final = 0.1
@@ -76,6 +77,12 @@ class AcquireRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """For how long the records are locked, from now and from each renewal; by default as the group's setting says."""
     is_busy: bool = False
     """The worker runs other jobs, and so takes no record at its last delivery."""
+
+
+def worker_name(request: web.Request) -> WorkerName:
+    """What operators see of a worker. A header may have bytes that are no UTF-8, which no call can carry."""
+    agent = request.headers.get("User-Agent", "")[:AGENT_LENGTH_MAX]
+    return client_rights().identity.host, agent if agent.isascii() else agent.encode(errors="replace").decode()
 
 
 async def post_acquire(request: web.Request) -> web.StreamResponse:
@@ -125,6 +132,7 @@ class _Acquisition:
         self.jobs: list[AcquiredJobs] = []
         self.last_delivery_waits = False
         self._request = request
+        self._worker = worker_name(request)
         self._context = context_of(request)
         self._node = self._context.node
         self._wanted = wanted
@@ -234,7 +242,7 @@ class _Acquisition:
 
     async def _await_jobs(self, broker_id: int, partitions: list[SharedPartition], timeout_ms: int) -> int:
         """How many of the leader's partitions have records, as far as it says."""
-        call = AwaitJobs(self.group_id, partitions, self._presets, self._wanted.max_records, timeout_ms)
+        call = AwaitJobs(self.group_id, partitions, self._presets, self._wanted.max_records, timeout_ms, self._worker)
         try:
             return await self._node.shares.context.ask_leader(
                 broker_id, call, timeout_ms / 1000 + OPEN_WAIT_S + GRACE_S
@@ -250,7 +258,9 @@ class _Acquisition:
         for broker_id, partitions in leaders.items():
             self._check_client()
             limits = records, size_bytes, wanted.lock_ms
-            call = AcquireJobs(self.group_id, partitions, self._presets, *limits, bool(self.jobs), wanted.is_busy)
+            call = AcquireJobs(
+                self.group_id, partitions, self._presets, *limits, bool(self.jobs), wanted.is_busy, self._worker
+            )
             try:
                 taken = await self._node.shares.context.ask_leader(broker_id, call, OPEN_WAIT_S + SAVE_WAIT_S + GRACE_S)
             except (RefusedError, OutcomeUnknownError) as failure:

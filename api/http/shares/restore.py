@@ -1,9 +1,10 @@
 """`Q/offsets:restore`: give a share group the state that a checkpoint has of it, or a mirror's source."""
 
+from itertools import pairwise
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition, topic_by_name
 from api.http.protocol.errors import bad_request
@@ -14,9 +15,10 @@ from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declared_input import parse_json_body
 from broker.access.audit import REQUESTER
 from broker.groups.share.settings import safe_presets
-from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange
+from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange, WaitingLetters
 from broker.steps import collect
 from metadata.group_configs import SHARE_DELIVERIES_MAX, SHARE_UNFINISHED_MAX
+from metadata.image import SAFEGUARDS_METADATA_VERSION
 from metadata.integers import MAX_INT32
 from metadata.versions import check_groups
 
@@ -45,6 +47,10 @@ class RestoredPartition(Struct, forbid_unknown_fields=True):
     dead_count: CountField = 0
     dropped_count: CountField = 0
     expired_count: CountField = 0
+    seal_key: CountField = 0
+    """The secret with which the group has sealed its dead letters; 0 keeps the group's own, with its letters."""
+    waiting_letters: Annotated[list[tuple[CountField, CountField, OffsetField]], Meta(max_length=RANGES_MAX)] = []
+    """Ranges of sealed letters among `dead_count`: first number, count, and the lowest offset of their jobs."""
 
 
 class ShareGroupRestore(Struct, forbid_unknown_fields=True):
@@ -66,12 +72,15 @@ async def _restore(received: GroupRequest) -> web.StreamResponse:
 async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> web.StreamResponse:
     context, group_id = received.context, received.group_id
     check_groups(context.node.image, "a share group")
-    if sum(len(one.unfinished) for one in wanted.partitions) > RANGES_MAX:
+    if sum(len(one.unfinished) + len(one.waiting_letters) for one in wanted.partitions) > RANGES_MAX:
         raise bad_request(f"these partitions have more than {RANGES_MAX} unfinished ranges: restore fewer at once")
 
     def entry(one: RestoredPartition) -> tuple[SharedPartition, ShareState]:
         find_topic_partition(context, one.topic_name, one.partition_id)
-        return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), _state(one)
+        state = _state(one)
+        if one.seal_key and context.node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+            state = structs.replace(state, seal_key=one.seal_key, waiting_letters=_waiting_letters(one))
+        return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), state
 
     presets = None if wanted.has_presets is None else safe_presets(group_id) if wanted.has_presets else {}
     if states := dict(await collect(map(entry, wanted.partitions))):
@@ -97,6 +106,16 @@ def _state(restored: RestoredPartition) -> ShareState:
         dropped_count=restored.dropped_count,
         expired_count=restored.expired_count,
     )
+
+
+def _waiting_letters(restored: RestoredPartition) -> list[WaitingLetters]:
+    ranges = [WaitingLetters(*fields) for fields in restored.waiting_letters]
+    overlaps = any(low.first_number + low.count > high.first_number for low, high in pairwise(ranges))
+    counts = [letters.count for letters in ranges]
+    if overlaps or 0 in counts or sum(counts) > restored.dead_count:
+        name = f"{restored.topic_name}-{restored.partition_id}"
+        raise bad_request(f"the waiting letters of {name} must be in order, apart, and no more than dead_count")
+    return ranges
 
 
 def _stored(one: UnfinishedRange) -> StoredRange:

@@ -12,13 +12,15 @@ from api.http.groups.group_listing import list_facts
 from api.http.groups.group_offsets import reset_offsets
 from api.http.groups.group_resources import GroupFacts, StateName, facts_of
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
-from api.http.protocol.answers import Listing, Relationship, Resource
+from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import share_errors, share_group_not_found
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.resources import Links
 from broker.groups.group import GroupType
 from broker.groups.share.settings import values_in_force
+from broker.shares.coordinator_driver import PartitionView
+from broker.shares.http_workers import WORKERS_MAX
 
 PATH: Final = "/share-groups"
 
@@ -48,6 +50,16 @@ class SharePartitionData(QueueCounts):
     """Why dead letters wait."""
 
 
+class HttpWorkerData(Answer):
+    """Workers that have the same address and User-Agent count as one."""
+
+    user_agent: str
+    host: str
+    acquired_count: int
+    idle_ms: int
+    """The time since it last asked for records or renewed a lock."""
+
+
 class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     """The counts are sums of those of the partitions, and are null if one of these is."""
 
@@ -66,6 +78,8 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     """The settings that the group got from its first acquire over HTTP; its own settings override them."""
     settings: dict[str, str]
     """Those in force."""
+    http_workers: list[HttpWorkerData]
+    """Those that hold locks or have asked for records within 30 s, up to 200. They are no members."""
     partitions: list[SharePartitionData]
 
 
@@ -114,9 +128,23 @@ async def _describe(received: GroupRequest) -> web.StreamResponse:
         **structs.asdict(counts_of(views, now_ms)),
         presets=group.presets or {},
         settings=values_in_force(node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings),
+        http_workers=_http_workers(views),
         partitions=[],
     )
     return await list_reply(received.request, described, partitions, field="partitions")
+
+
+def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
+    """Join what the leaders of all partitions have seen."""
+    totals: dict[tuple[str, str], tuple[int, int]] = {}
+    for view in views:
+        for name, acquired_count, idle_ms in () if view.progress is None else view.progress.http_workers:
+            other_count, other_idle_ms = totals.get(name, (0, idle_ms))
+            totals[name] = other_count + acquired_count, min(other_idle_ms, idle_ms)
+    return [
+        HttpWorkerData(user_agent=agent, host=host, acquired_count=acquired_count, idle_ms=idle_ms)
+        for (host, agent), (acquired_count, idle_ms) in sorted(totals.items())[:WORKERS_MAX]
+    ]
 
 
 async def post_reset(request: web.Request) -> web.StreamResponse:

@@ -271,7 +271,9 @@ class ShareCoordinator:
             old = group.states[partition.topic_id][partition.partition]
             epoch = max(position, old.epoch + 1)
             kept = {"topic_name": old.topic_name, "quorum_id": old.quorum_id, "leader_epoch": old.leader_epoch}
-            group.put_state(partition, structs.replace(state, epoch=epoch, reset_epoch=epoch, **kept))
+            group.put_state(
+                partition, structs.replace(_with_letters(state, old), epoch=epoch, reset_epoch=epoch, **kept)
+            )
 
     def delete_topics(self, group_id: str, topic_ids: Iterable[UUID], now: Now) -> None:
         """Let the group forget topics."""
@@ -294,6 +296,15 @@ class ShareCoordinator:
                 group.add_topic(topics[topic_id])
             else:
                 group.remove_topic(topic_id)
+
+
+def _with_letters(state: ShareState, old: ShareState) -> ShareState:
+    """Let dead letters wait on after a reset, unless the reset makes all jobs of their range run again anyway."""
+    if state.seal_key:  # a backup brings its own letters
+        return state
+    waiting = [letters for letters in old.waiting_letters if letters.lowest_offset < state.next_offset]
+    dead_count = max(state.dead_count, sum(letters.count for letters in waiting))
+    return structs.replace(state, seal_key=old.seal_key, waiting_letters=waiting, dead_count=dead_count)
 
 
 def _check_heartbeat(request: ShareGroupHeartbeatRequest, names_bytes_max: int) -> None:

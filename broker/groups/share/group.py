@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
 
-from archive.group_offsets import GroupOffset, QueueCopy, UnfinishedJobs
+from archive.group_offsets import GroupOffset, QueueCopy, SealedLetters, UnfinishedJobs
 from broker.coordination.effects import LogRecord, Now
 from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState, GroupType
@@ -252,6 +252,7 @@ class ShareGroup(Group):
         """The state of each started partition as a checkpoint keeps it: without locks, epochs and members."""
         for partition, state in self.partitions():
             if state.next_offset != NOT_STARTED:
+                waiting = tuple((part.first_number, part.count, part.lowest_offset) for part in state.waiting_letters)
                 queue = QueueCopy(
                     next_offset=state.next_offset,
                     unfinished=tuple(map(_unlocked, state.ranges)),
@@ -259,6 +260,7 @@ class ShareGroup(Group):
                     dropped_count=state.dropped_count,
                     expired_count=state.expired_count,
                     has_presets=None if self.presets is None else bool(self.presets),
+                    letters=SealedLetters(state.seal_key, waiting) if state.seal_key else None,
                 )
                 yield GroupOffset(state.topic_name, partition.partition, state.start_offset, queue=queue)
 

@@ -60,6 +60,22 @@ class StoredRange(Message, frozen=True):
         return max(0, min(self.wait_ms, self.due_at_ms - wall_ms)) if self.due_at_ms else self.wait_ms
 
 
+class WaitingLetters(Message, frozen=True):
+    """Dead letters with consecutive numbers that were neither tried again nor discarded (`letter_book.py`)."""
+
+    first_number: Int64 = 0
+    count: Int64 = 0
+    lowest_offset: Int64 = 0
+    """None of their jobs has a lower offset."""
+
+
+class StoredReason(Message, frozen=True):
+    """Why the last deliveries of unfinished jobs have failed, in the words of a worker."""
+
+    text: str = ""
+    offsets: list[Int64] = empty()
+
+
 class ShareState(Message, frozen=True):
     """All records below `next_offset` are finished, except those of `ranges`."""
 
@@ -84,7 +100,7 @@ class ShareState(Message, frozen=True):
     """The first offset that was never given out."""
     ranges: list[StoredRange] = empty()
     dead_count: Int64 = 0
-    """Records that were copied to the dead letters."""
+    """Records that were copied to the dead letters, and wait there for a person."""
     dropped_count: Int64 = 0
     """Records that were rejected, exhausted or unreadable, and were not copied."""
     expired_count: Int64 = 0
@@ -95,6 +111,15 @@ class ShareState(Message, frozen=True):
     """Those of `expired_count` that can't have been markers or aborted records. Since metadata version 5."""
     whole_from_offset: Annotated[Int64, tag(1)] = -1
     """The log's end when the group began, so a hole from here on was a record; -1 if unknown. Since version 5 too."""
+    dropped_at_ms: Annotated[Int64, tag(10)] = -1
+    """The wall time at which `dropped_count` last rose. This field and the following ones exist since version 5."""
+    seal_key: Annotated[Int64, tag(11)] = 0
+    """The secret with which the group seals its dead letters; 0 before the first."""
+    waiting_letters: Annotated[list[WaitingLetters], tag(12)] = empty()
+    """The sealed ones among `dead_count`, in the order of their numbers."""
+    cleared_count: Annotated[Int64, tag(13)] = 0
+    """Dead letters that were tried again or discarded."""
+    reasons: Annotated[list[StoredReason], tag(14)] = empty()
 
     @property
     def start_offset(self) -> int:

@@ -3,6 +3,8 @@
 Node 2 gets the requests, and forwards those about the topic to node 1.
 """
 
+import asyncio
+
 import aiohttp
 import pytest
 import pytest_asyncio
@@ -64,6 +66,8 @@ class World:
         await self.api("POST", f"{C}/topics", json=body, headers=ROOT, node=2)
         await self.api.cluster.led(NAMES.topic, 1)
         await self._restore_group(is_share="/share-groups" in route.path)
+        if route.path.endswith("/dead-letters"):
+            await self._reject_a_job()
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
@@ -79,6 +83,16 @@ class World:
             )
             assert 204 == answer.status, answer
         await set_acls(self.node)
+
+    async def _reject_a_job(self):
+        queue, how = f"{C}/share-groups/{NAMES.group}", {"headers": ROOT, "node": 2}
+        await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, **how)
+        wanted = {"topics": [NAMES.topic], "timeout": 30_000}
+        (job,) = (await self.api("POST", f"{queue}/records:acquire", json=wanted, **how)).body["records"]
+        await self.api("POST", f"{queue}/records:acknowledge", json={"reject": [job["receipt"]]}, **how)
+        async with asyncio.timeout(60):
+            while not (await self.api("GET", queue, **how)).body["dead_count"]:  # noqa: ASYNC110 - only a request shows it
+                await asyncio.sleep(0.02)  # sleeps: until the copy is committed
 
     async def _restore_group(self, *, is_share):
         if is_share != self.is_share:

@@ -182,3 +182,26 @@ async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tm
             (tmp_path / "go").touch()
             await ended(process)
     assert (1, ["long"]) == (len(lines(tmp_path / "pids")), lines(tmp_path / "done"))
+
+
+async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_again(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("a")
+    script = r"printf 'first\n\033[2Jno mailbox\n\n' >&2; exit 65"
+    async with worker(queue, tmp_path, script, "--drain") as process:
+        assert "first\n\x1b[2Jno mailbox\n" in await ended(process)
+
+    async def retry(*arguments):
+        command = Path(sys.executable).with_name("kraft"), "group", "retry", queue.name, *arguments
+        server = f"127.0.0.1:{nodes.cluster.nodes[0].http.port}"
+        process = await asyncio.create_subprocess_exec(*command, "-b", server, stdout=asyncio.subprocess.PIPE)
+        return (await process.communicate())[0].decode(), process.returncode
+
+    assert r"exit code 65: \x1b[2Jno mailbox" in (await retry("--dry-run"))[0]
+    assert ("", 0) == await retry("0")
+    assert [("a", 1)] == deliveries(await queue.acquire())
+
+
+async def test_a_worker_warns_if_its_group_has_no_dead_letters(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create(errors_deadletterqueue_topic_name="")
+    async with worker(queue, tmp_path, "true") as process:
+        assert b"has no dead letters" in await asyncio.wait_for(process.stderr.readline(), 60)

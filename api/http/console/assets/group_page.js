@@ -5,12 +5,13 @@ import { COLOURS, createChart, lastHour } from "./chart.js";
 import { confirmDeed } from "./dialog.js";
 import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
-import { count, duration } from "./format.js";
+import { count, counted, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
 import { announce, notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
+import { createDeadLetters, settingsPane, workerPane } from "./queue_parts.js";
 import { call } from "./request.js";
-import { createTable } from "./table.js";
+import { createTable, plainTable } from "./table.js";
 
 const LOAD_MS = 3000;
 const HISTORY_MS = 10_000;
@@ -26,6 +27,12 @@ export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
 }
 
+/** A queue that has given jobs up has not simply caught up. */
+function shortfall(queue) {
+  if (queue?.dropped_count > 0 || queue?.expired_count > 0) return badge("with lost jobs", "bad");
+  return queue?.dead_count > 0 ? badge("with dead letters", "warning") : null;
+}
+
 const oldestText = (jobs) => (jobs.oldest_age_ms === null ? "–" : duration(jobs.oldest_age_ms));
 
 /** The tiles of a share group. */
@@ -34,7 +41,9 @@ function queueTiles(queue) {
     ["Waiting", count(queue.waiting_count), "Jobs that wait for a worker"],
     ["Acquired", count(queue.acquired_count), "Jobs that a worker has locked"],
     ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for their next try"],
-    ["Dead letters", count(queue.dead_count), `Also ${count(queue.dropped_count)} dropped without a copy, and ${count(queue.expired_count)} deleted by retention`],
+    ["Dead letters", count(queue.dead_count), "Jobs that were given up, and wait for a person"],
+    ["Dropped", count(queue.dropped_count), "Jobs that were given up without a dead letter"],
+    ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs that left their topic before they were finished"],
     ["Oldest job", oldestText(queue)],
   ];
 }
@@ -43,9 +52,12 @@ export function openGroup(root, route, group) {
   const problem = element("div");
   const figures = element("div", { class: "pane" });
   const members = element("div");
+  const settings = element("div");
+  const letters = createDeadLetters(group, () => loading.now());
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
   const looks = []; // {at, total, lags} where lags are by topic and partition
   let lags = [];
+  let settingsLoading = null;
 
   const table = createTable({
     label: "Lag by partition",
@@ -97,7 +109,10 @@ export function openGroup(root, route, group) {
     const shown = queue ? queueTable : table;
     if (shown.root.parentNode !== pane) show(pane, shown.root);
     shown.setRows(lags);
-    show(members, readers.length > 0 && memberList(readers, queue ? null : lags));
+    show(members, queue ? workerPane(queue, readers) : readers.length > 0 && memberList(readers, lags));
+    if (!queue) return;
+    settingsLoading ??= keepLoadedIfAllowed(settings, async (ending) => show(settings, await settingsPane(group, ending)), HISTORY_MS);
+    await letters.update(queue, signal);
   }
 
   async function loadHistory(signal) {
@@ -114,15 +129,16 @@ export function openGroup(root, route, group) {
     show(
       figures,
       tiles([
-        ["State", stateBadge(facts.state)],
+        ["State", stateBadge(queue?.http_workers.length > 0 ? "STABLE" : facts.state)],
         ["Lag", count(total), "Messages that the group has yet to read"],
         ["Change/s", growthText(perSecond)],
-        ["Caught up", total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
-        ["Members", count(facts.members_count)],
+        ["Caught up", total === 0 ? (shortfall(queue) ?? "yes") : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
+        queue ? ["Workers", count(facts.members_count + queue.http_workers.length)] : ["Members", count(facts.members_count)],
         ["Type", typeText(facts), "The protocol of its members; a mixed group still has classic ones"],
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
       queue && tiles(queueTiles(queue)),
+      queue?.dropped_count > 0 && notice("warning", `The group has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
       [...new Set(queue?.partitions.map((one) => one.copy_failure))].filter(Boolean).map((text) => notice("warning", `Dead letters wait: ${text}`)),
     );
   }
@@ -155,33 +171,25 @@ export function openGroup(root, route, group) {
     ),
     problem,
     figures,
+    letters.root,
     chart.root,
     pane,
     members,
+    settings,
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
   const history = keepLoadedIfAllowed(chart.root, loadHistory, HISTORY_MS);
-  return () => [loading, history].forEach((one) => one.end());
+  return () => [loading, history, settingsLoading].forEach((part) => part?.end());
 }
 
 const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
 
-/** `lags` null: a share group, whose members share their partitions. */
 function memberList(readers, lags) {
   const rows = readers.map((member) => {
-    const read = lags?.filter((one) => one.consumer_id === member.consumer_id) ?? [];
+    const read = lags.filter((one) => one.consumer_id === member.consumer_id);
     const topics = Map.groupBy(read, (one) => one.topic_name);
     const text = [...topics].map(([topic, ones]) => `${topic} ${ones.map((one) => one.partition_id).join(", ")}`).join(" · ");
-    return element(
-      "tr",
-      {},
-      element("td", { title: member.consumer_id }, member.client_id),
-      element("td", {}, member.host.replace(/^\//, "")),
-      element("td", { class: "wide" }, member.instance_id ?? "–"),
-      element("td", { title: text }, text || (lags ? "nothing" : "shared")),
-    );
+    return [element("span", { title: member.consumer_id }, member.client_id), member.host.replace(/^\//, ""), member.instance_id ?? "–", text || "nothing"];
   });
-  const heads = [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]].map(([text, kind]) => element("th", { class: kind, scope: "col" }, text));
-  const table = element("table", { "aria-label": "Members" }, element("thead", {}, element("tr", {}, heads)), element("tbody", {}, rows));
-  return [element("h2", {}, "Members"), element("div", { class: "table short" }, table)];
+  return [element("h2", {}, "Members"), plainTable("Members", [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]], rows)];
 }

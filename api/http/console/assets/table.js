@@ -143,3 +143,10 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
 function classOf(column) {
   return [column.isNumber && "end", column.isWide && "wide", column.class].filter(Boolean).join(" ") || null;
 }
+
+/** A short table. `heads`: `[text, class?, width?]`; `rows`: lists of cells, which get the classes of their heads. */
+export function plainTable(label, heads, rows) {
+  const head = heads.map(([text, kind, width]) => element("th", { class: kind, scope: "col", style: { width: width ?? "" } }, text));
+  const body = rows.map((cells) => element("tr", {}, cells.map((cell, index) => element("td", { class: heads[index][1], title: typeof cell === "string" && cell }, cell))));
+  return element("div", { class: "table short" }, element("table", { "aria-label": label }, element("thead", {}, element("tr", {}, head)), element("tbody", {}, body)));
+}

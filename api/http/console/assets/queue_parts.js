@@ -1,0 +1,108 @@
+// The parts of a share group's page: its dead letters, its workers and its settings.
+
+import { topicAddress } from "./addresses.js";
+import { confirmDeed } from "./dialog.js";
+import { element, pane, show } from "./elements.js";
+import { count, counted, duration } from "./format.js";
+import { announce, errorNotice, notice } from "./notices.js";
+import { call } from "./request.js";
+import { plainTable } from "./table.js";
+
+const LETTERS_SHOWN = 200;
+const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
+
+/** `members`: those of Kafka's protocol. */
+export function workerPane(queue, members) {
+  const rows = [
+    ...queue.http_workers.map((worker) => [worker.user_agent || "–", worker.host, "HTTP", count(worker.acquired_count), `${duration(worker.idle_ms)} ago`]),
+    ...members.map((member) => [member.client_id, member.host.replace(/^\//, ""), "Kafka", "–", "–"]),
+  ];
+  const heads = [["Client"], ["Host"], ["Protocol", "wide"], ["Jobs", "end"], ["Last request", "end wide"]];
+  return pane("Workers", rows.length > 0 ? plainTable("Workers", heads, rows) : element("p", { class: "muted" }, "No worker runs."));
+}
+
+export async function settingsPane(group, signal) {
+  const { data } = await call("listKafkaGroupConfigs", { group }, { signal });
+  const rows = data
+    .filter(({ name, has_effect }) => has_effect && !name.startsWith("consumer."))
+    .map(({ name, value, source }) => [name, value || "–", source.toLowerCase().replace("_config", "").replaceAll("_", " ")]);
+  return pane("Settings", plainTable("Settings", [["Setting"], ["In force"], ["Source"]], rows));
+}
+
+/** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again. */
+export function createDeadLetters(group, onChange) {
+  const root = element("div");
+  const outcome = element("div", { role: "status" });
+  let listedFor = null;
+
+  /** Listing reads the topic of dead letters, so it is repeated only when a count has changed. */
+  async function update(queue, signal) {
+    const topic = queue.settings[DEAD_LETTER_TOPIC];
+    const key = JSON.stringify([topic, queue.partitions.map((partition) => partition.dead_count)]);
+    if (key === listedFor) return;
+    listedFor = key;
+    if (topic === "") return show(root, pane("Dead letters", notice("warning", `This group has none, so it drops the jobs that it gives up. Name a topic in ${DEAD_LETTER_TOPIC}.`)));
+    if (queue.dead_count === 0) return show(root, pane("Dead letters", outcome, element("p", { class: "muted" }, "None waits.")));
+    const all = element("button", { type: "button", onclick: () => retryAll(queue.dead_count) }, "Try all again");
+    const list = await firstLetters(signal).then((letters) => letterList(letters, queue.dead_count, topic), (error) => {
+      listedFor = null;
+      return errorNotice(error);
+    });
+    show(root, pane(["Dead letters", all], outcome, list));
+  }
+
+  async function firstLetters(signal) {
+    const letters = [];
+    let cursor = null;
+    do {
+      const page = await call("listKraftShareGroupDeadLetters", { group, cursor }, { signal });
+      letters.push(...page.letters);
+      cursor = page.cursor;
+    } while (cursor !== null && letters.length < LETTERS_SHOWN);
+    return letters.slice(0, LETTERS_SHOWN);
+  }
+
+  function letterList(letters, waitingCount, topic) {
+    const rows = letters.map((letter) => [
+      count(letter.offset),
+      `${letter.job_topic_name}-${letter.job_partition_id} at ${count(letter.job_offset)}`,
+      count(letter.delivery_count),
+      [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
+      element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"),
+    ]);
+    const heads = [["Letter", "end", "70px"], ["Job", null, "20%"], ["Deliveries", "end wide", "95px"], ["Reason"], ["Action", "end", "120px"]];
+    const link = element("a", { href: topicAddress(topic) }, topic);
+    const shown = letters.length < waitingCount ? `${count(letters.length)} of ${count(waitingCount)} are listed. ` : "";
+    return [plainTable("Dead letters", heads, rows), element("p", { class: "muted" }, shown, "Their records are in ", link, ".")];
+  }
+
+  /** Follows the cursor until the end, or until a partition has no space for more jobs. */
+  async function send(letters) {
+    const kept = [];
+    let [clearedCount, answer] = [0, { cursor: null }];
+    do {
+      answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters, cursor: answer.cursor } });
+      clearedCount += answer.cleared_count;
+      kept.push(...answer.kept);
+    } while (answer.cursor !== null && !answer.waits_for_space);
+    announce(`Trying again: ${counted(clearedCount, "dead letter")}.`);
+    show(
+      outcome,
+      kept.length > 0 && notice("warning", `${counted(kept.length, "letter")} kept. Letter ${kept[0].offset}: ${kept[0].problem}.`),
+      answer.waits_for_space && notice("warning", "A partition has no space for more jobs: go on when its workers have caught up."),
+    );
+    listedFor = null;
+    onChange();
+  }
+
+  const retryChosen = ({ partition_id, offset }) => send([{ partition_id, offset }]).catch((error) => show(outcome, errorNotice(error)));
+  const retryAll = (waitingCount) =>
+    confirmDeed({
+      title: `Try ${counted(waitingCount, "dead letter")} again`,
+      text: `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`,
+      action: "Try again",
+      submit: () => send(null),
+    });
+
+  return { root, update };
+}

@@ -1,0 +1,313 @@
+"""`Q/dead-letters`: list the dead letters that wait for a person, try them again, or discard them.
+
+The group's coordinator reads the topic of dead letters, and has the leader of each job's partition judge its letters
+(`broker/shares/letter_review.py`). That topic is never written here. A request that is repeated clears no letter twice.
+"""
+
+import asyncio
+import re
+from bisect import bisect_left
+from typing import Annotated, Final, NamedTuple
+
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.access.rights import client_rights
+from api.http.groups.group_offsets import OffsetField
+from api.http.groups.queue_counts import counts_of, visible_views
+from api.http.protocol.answers import Answer
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request
+from api.http.protocol.fields import PartitionField
+from api.http.protocol.group_errors import NO_DEAD_LETTERS, NO_SUCH_LETTER, share_errors, share_group_not_found
+from api.http.protocol.query import Query
+from api.http.protocol.replies import json_reply
+from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, GroupRequest, at_coordinator
+from api.http.routing.declared_input import parse_json_body, query_of
+from broker.access.changes import Fields, log_change
+from broker.calls.messages import Answer as CallAnswer
+from broker.calls.messages import BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.settings import values_in_force
+from broker.groups.share.state import NOT_STARTED, SharedPartition
+from broker.shares.calls import (
+    OPEN_WAIT_S,
+    SAVE_WAIT_S,
+    DiscardLetters,
+    FoundLetter,
+    LetterAction,
+    LetterClaim,
+    LetterFate,
+    LetterPage,
+    ReadDeadLetters,
+    ReviewLetters,
+)
+from kraft.background.backoff import Backoff
+from metadata.access.acls import Operation, ResourceType
+from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_LOCKS_MAX
+from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.versions import check_version
+from wire.errors import RefusedError
+
+LETTERS_MAX: Final = 1_000
+WORK_S: Final = 3.0
+"""After so long a request ends with a cursor."""
+CALL_S: Final = OPEN_WAIT_S + SAVE_WAIT_S + 1.0
+_CURSOR: Final = re.compile(r"(\d{1,9})-(\d{1,18})-(\d{1,18})?", re.ASCII)
+_PROBLEMS: Final = {
+    LetterFate.GONE: "its record is gone: retention, compaction or a lost replica has removed it",
+    LetterFate.UNKNOWN: "the group does not know it: its topic or group was deleted, or a client wrote it",
+    LetterFate.UNSEALED: "it has no seal, as letters from before metadata version 5: choose it if you trust it",
+    LetterFate.NO_SPACE: f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows",
+    LetterFate.SCATTERED: "too many earlier letters were left out: try or discard those first",
+}
+
+
+class DeadLetter(Answer):
+    partition_id: int
+    offset: int
+    """The place of the letter in the topic of dead letters."""
+    job_topic_name: str
+    job_partition_id: int
+    job_offset: int
+    delivery_count: int
+    reason: str | None
+    """The last one that a worker gave, or else how the job ended; null if the client may not read the letters."""
+    problem: str | None
+    """Why it can't be tried again."""
+
+
+class DeadLetterQuery(Query):
+    cursor: str | None = None
+    """That of the previous answer."""
+
+
+class DeadLetterList(Answer):
+    topic_name: str
+    """The topic of dead letters."""
+    letters: list[DeadLetter]
+    """By partition and offset, about 1,000 at most; there may be none although more follow."""
+    cursor: str | None
+    """Null at the end of the topic."""
+
+
+class ChosenLetter(Struct, forbid_unknown_fields=True):
+    offset: OffsetField
+    """Of the letter in the topic of dead letters."""
+    partition_id: PartitionField = 0
+
+
+class RetryRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
+    letters: Annotated[list[ChosenLetter], Meta(max_length=LETTERS_MAX)] | None = None
+    """By default all."""
+    discard: bool = False
+    """Give the letters up instead: they no longer count or can be tried, but stay in their topic."""
+    cursor: str | None = None
+    """That of the previous answer."""
+
+
+class RetryResponse(Answer):
+    topic_name: str
+    """The topic of dead letters."""
+    cleared_count: int
+    """Letters whose records are jobs again now, or that are discarded."""
+    kept: list[DeadLetter]
+    """Letters with a problem."""
+    cursor: str | None
+    """Unless it is null, letters are left: send the request again with it."""
+    waits_for_space: bool
+    """The next letter's partition has its most unfinished jobs: pause until workers have finished some."""
+    dead_count: int
+    """The letters that the group still counts."""
+
+
+class _Cursor(NamedTuple):
+    partition: int = 0
+    offset: int = 0
+    end_offset: int | None = None
+    """The end of the partition when its reading began. A job that fails again must not be tried in a circle."""
+
+    def text(self) -> str:
+        return f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
+
+
+def _parse_cursor(text: str | None) -> _Cursor:
+    if text is None:
+        return _Cursor()
+    if (match := _CURSOR.fullmatch(text)) is None:
+        raise bad_request("the cursor must be that of the previous answer")
+    return _Cursor(int(match[1]), int(match[2]), None if match[3] is None else int(match[3]))
+
+
+async def get_dead_letters(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, _list, wait_s=CALL_S, not_found=share_group_not_found)
+
+
+async def _list(received: GroupRequest) -> web.StreamResponse:
+    cursor = _parse_cursor(query_of(received.request, DeadLetterQuery).cursor)
+    review = _Review(received, LetterAction.LOOK)
+    following = await review.review_all(cursor)
+    return json_reply(DeadLetterList(topic_name=review.topic_name, letters=review.kept, cursor=following))
+
+
+async def post_retry(request: web.Request) -> web.StreamResponse:
+    return await at_coordinator(request, _retry, wait_s=CALL_S, not_found=share_group_not_found)
+
+
+async def _retry(received: GroupRequest) -> web.StreamResponse:
+    wanted = await parse_json_body(received.request, RetryRequest, received.body)
+    if wanted.letters is not None and wanted.cursor is not None:
+        raise bad_request("give either letters or a cursor")
+    cursor, following, outcome = _parse_cursor(wanted.cursor), None, "unknown"
+    review = _Review(received, LetterAction.DISCARD if wanted.discard else LetterAction.RETRY)
+    try:
+        if wanted.letters is not None:
+            await review.review_chosen(wanted.letters)
+        else:
+            client_rights().check(ResourceType.TOPIC, [name for name, _ in review.partitions], are_named=False)
+            following = await (review.discard_all() if wanted.discard else review.review_all(cursor))
+        outcome = "done"
+    finally:
+        if review.has_begun:
+            change = "discard dead letters" if wanted.discard else "retry dead letters"
+            fields: Fields = {"change": change, "name": received.group_id, "count": review.cleared_count}
+            log_change(fields, outcome)
+    views = await visible_views(received.context, received.group_id)
+    answer = RetryResponse(
+        topic_name=review.topic_name,
+        cleared_count=review.cleared_count,
+        kept=review.kept,
+        cursor=following,
+        waits_for_space=review.waits_for_space,
+        dead_count=counts_of(views, received.context.node.clock.wall_ms()).dead_count,
+    )
+    return json_reply(answer)
+
+
+class _Review:
+    """One request."""
+
+    def __init__(self, received: GroupRequest, action: LetterAction) -> None:
+        self._context, self._group_id, self._action = received.context, received.group_id, action
+        node = received.context.node
+        check_version(node.image, SAFEGUARDS_METADATA_VERSION, "acting on dead letters")
+        with share_errors(self._group_id):
+            group = node.shares.coordinator.group(self._group_id)
+        own = node.image.group_configs.get(self._group_id, {})
+        self.topic_name = values_in_force(own, group.presets, node.groups.settings)[DEAD_LETTER_TOPIC]
+        self.partitions = {
+            (state.topic_name, partition.partition): partition
+            for partition, state in group.partitions()
+            if partition.topic_id in node.image.topics and state.next_offset != NOT_STARTED
+        }
+        """Those that the group reads, by the name of the topic and the number."""
+        self.kept: list[DeadLetter] = []
+        self.cleared_count = 0
+        self.waits_for_space = False
+        self.has_begun = False
+        """Whether a leader was asked to change something."""
+        self._shows_reasons = client_rights().may(Operation.READ, ResourceType.TOPIC, self.topic_name)
+
+    async def review_all(self, cursor: _Cursor) -> str | None:
+        """Review letters for a while; returns the cursor of the next request."""
+        loop, partitions = asyncio.get_running_loop(), self._letter_partitions()
+        deadline_s = loop.time() + WORK_S
+        while cursor.partition < len(partitions):
+            if self.waits_for_space or len(self.kept) >= LETTERS_MAX or loop.time() > deadline_s:
+                return cursor.text()
+            page = await self._read(partitions[cursor.partition], cursor.offset, cursor.end_offset)
+            letters = [letter for letter in page.letters if self._may_show(letter)]
+            next_offset = page.next_offset
+            for letter, fate in zip(letters, await self._judge(letters, is_chosen=False), strict=True):
+                if fate is LetterFate.NO_SPACE:
+                    next_offset, self.waits_for_space = letter.offset, True
+                    break
+                self._keep(letter, fate)
+            is_at_end = next_offset >= page.end_offset
+            cursor = (
+                _Cursor(cursor.partition + 1) if is_at_end else _Cursor(cursor.partition, next_offset, page.end_offset)
+            )
+        return None
+
+    async def review_chosen(self, chosen: list[ChosenLetter]) -> None:
+        """Changes nothing unless all are letters of the group, and the client has the rights for all."""
+        partitions, letters = self._letter_partitions(), list[FoundLetter]()
+        places = sorted({(letter.partition_id, letter.offset) for letter in chosen})
+        read: dict[tuple[int, int], FoundLetter] = {}
+        for partition, offset in places:
+            if (partition, offset) not in read and partition < len(partitions):
+                _, last_offset = places[bisect_left(places, (partition + 1, 0)) - 1]
+                page = await self._read(partitions[partition], offset, last_offset + 1)
+                read = {(partition, letter.offset): letter for letter in page.letters}
+            if (partition, offset) not in read:
+                message = f"{self.topic_name}-{partition} has no dead letter of this group at offset {offset}"
+                raise ApiError(404, NO_SUCH_LETTER, message)
+            letters.append(read[partition, offset])
+        client_rights().check(ResourceType.TOPIC, [letter.job_topic for letter in letters], are_named=False)
+        for letter, fate in zip(letters, await self._judge(letters, is_chosen=True), strict=True):
+            self._keep(letter, fate)
+
+    async def discard_all(self) -> None:
+        for partition in self.partitions.values():
+            self.has_begun = True
+            self.cleared_count += await self._ask(partition, DiscardLetters(self._group_id, partition))
+
+    def _letter_partitions(self) -> list[SharedPartition]:
+        if (topic := self._context.node.image.topic(self.topic_name)) is None:
+            missing = f"its topic {self.topic_name!r} does not exist" if self.topic_name else f"set {DEAD_LETTER_TOPIC}"
+            raise ApiError(409, NO_DEAD_LETTERS, f"share group {self._group_id!r} has no dead letters: {missing}")
+        return [SharedPartition(topic.topic_id, index) for index in range(len(topic.partitions))]
+
+    def _may_show(self, letter: FoundLetter) -> bool:
+        """A retry of all letters has the rights for all topics of the group, so this hides none that it could try."""
+        return client_rights().may(Operation.DESCRIBE, ResourceType.TOPIC, letter.job_topic)
+
+    async def _read(self, partition: SharedPartition, offset: int, end_offset: int | None) -> LetterPage:
+        return await self._ask(partition, ReadDeadLetters(self._group_id, partition, offset, end_offset))
+
+    async def _judge(self, letters: list[FoundLetter], *, is_chosen: bool) -> list[LetterFate]:
+        fates, indexes_by_partition = [LetterFate.UNKNOWN] * len(letters), dict[SharedPartition, list[int]]()
+        for index, letter in enumerate(letters):
+            if (partition := self.partitions.get((letter.job_topic, letter.job_partition))) is not None:
+                indexes_by_partition.setdefault(partition, []).append(index)
+        for partition, indexes in indexes_by_partition.items():
+            claims = [LetterClaim(letters[index].job_offset, letters[index].seal) for index in indexes]
+            self.has_begun = self._action is not LetterAction.LOOK
+            call = ReviewLetters(self._group_id, partition, self._action, claims, is_chosen)
+            for index, fate in zip(indexes, await self._ask(partition, call), strict=True):
+                fates[index] = fate
+                self.cleared_count += fate is LetterFate.CLEARED
+        return fates
+
+    def _keep(self, letter: FoundLetter, fate: LetterFate) -> None:
+        if fate not in (LetterFate.CLEARED, LetterFate.CLEARED_BEFORE):
+            kept = DeadLetter(
+                partition_id=letter.partition,
+                offset=letter.offset,
+                job_topic_name=letter.job_topic,
+                job_partition_id=letter.job_partition,
+                job_offset=letter.job_offset,
+                delivery_count=letter.delivery_count,
+                reason=letter.reason if self._shows_reasons else None,
+                problem=_PROBLEMS.get(fate),
+            )
+            self.kept.append(kept)
+
+    async def _ask(self, partition: SharedPartition, call: BrokerCall[CallAnswer]) -> CallAnswer:
+        """Return the answer of the partition's leader; for a while also of the next one."""
+        node, loop, backoff = self._context.node, asyncio.get_running_loop(), Backoff(WAIT_FIRST_S, WAIT_MAX_S)
+        give_up_s = loop.time() + self._context.settings.leader_wait_s
+        while True:
+            topic, message = node.image.topics.get(partition.topic_id), "a topic has been deleted meanwhile: try again"
+            if topic is not None:
+                message = f"{topic.name}-{partition.partition} has no leader now: try again"
+                if (leader := node.presumed_leader(node.image, topic, partition.partition)) is not None:
+                    try:
+                        return await node.shares.context.ask_leader(leader.broker_id, call, CALL_S)
+                    except (RefusedError, OutcomeUnknownError) as error:
+                        message = error.message
+            if topic is None or self._context.is_draining or loop.time() + backoff.next_s > give_up_s:
+                failure = ApiError(503, RETRIABLE, message)
+                if self.has_begun:
+                    failure.outcome = Outcome.UNKNOWN
+                raise failure
+            await backoff.pause()

@@ -1,0 +1,42 @@
+"""The HTTP workers that a leader has seen in one partition, for operators. They have no session and are no members.
+
+Pure. Nothing here is stored: a new leader learns of a worker from its next acquire or renewal.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from broker.groups.share.group import HTTP_IDLE_MS
+from broker.shares.calls import HttpWorker, WorkerName
+
+WORKERS_MAX: Final = 200
+
+
+class HttpWorkers:
+    def __init__(self) -> None:
+        self._seen_ms: dict[WorkerName, float] = {}
+        self._holders: dict[tuple[int, int], WorkerName] = {}
+        """By the epoch and the number of a lock; locks that have ended stay until `forget_ended`."""
+
+    def note(self, worker: WorkerName | None, now_ms: float, lock_id: tuple[int, int] | None = None) -> None:
+        """Note a request of a worker, which may have taken or renewed a lock."""
+        if worker is not None and (worker in self._seen_ms or len(self._seen_ms) < WORKERS_MAX):
+            self._seen_ms[worker] = now_ms
+            if lock_id is not None:
+                self._holders[lock_id] = worker
+
+    def forget_ended(self, locks: Iterable[tuple[tuple[int, int], range]], now_ms: float) -> list[HttpWorker]:
+        """Keep and return the workers that hold one of the `locks`, or have asked for records of late."""
+        holders, acquired = {}, Counter[WorkerName]()
+        for lock_id, offsets in locks if self._holders else ():
+            if (worker := self._holders.get(lock_id)) is not None:
+                holders[lock_id] = worker
+                acquired[worker] += len(offsets)
+        self._holders = holders
+        self._seen_ms = {
+            worker: seen_ms
+            for worker, seen_ms in self._seen_ms.items()
+            if worker in acquired or now_ms - seen_ms < HTTP_IDLE_MS
+        }
+        return [HttpWorker(worker, acquired[worker], int(now_ms - at_ms)) for worker, at_ms in self._seen_ms.items()]

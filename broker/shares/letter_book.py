@@ -1,0 +1,159 @@
+"""What a share group knows of its dead letters in one partition: which still wait, and why its jobs have failed.
+
+Pure. The letters themselves are records of a topic that clients may write too, so the group trusts only those that it
+has sealed. A seal has the letter's number, a digest of the job's record, and a signature over both and the job's
+offset, made with a key that only the group's state has. The state also has the numbers of the letters that wait.
+They are consecutive, so a million letters take one range (Q5).
+
+Invariant (Q6): a number leaves the book in the same stored state in which its record becomes a job again. So no
+interruption loses a letter, and no letter is tried twice.
+"""
+
+import hashlib
+import hmac
+from bisect import bisect_right
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from broker.groups.share.state import ShareState, StoredReason, WaitingLetters
+
+RANGES_MAX: Final = 1_000
+"""Letters that are taken from the middle of a range divide it, and every write of the state has all ranges."""
+STORED_REASONS_BYTES_MAX: Final = 16 * 1024
+"""Reasons beyond this size are kept in the leader's memory alone, because they too are in every write."""
+_SIGNATURE_BYTES: Final = 10
+
+
+class Seal(NamedTuple):
+    number: int
+    digest: str
+
+
+class LetterBook:
+    """The book that one leader has opened."""
+
+    def __init__(self, stored: ShareState) -> None:
+        self.key = stored.seal_key
+        """0 until the first letter."""
+        self.cleared_count = stored.cleared_count
+        self._waiting = list(stored.waiting_letters)
+        self._next_number: int | None = None
+        self._reasons = {offset: reason.text for reason in stored.reasons for offset in reason.offsets}
+
+    # ---- reasons
+
+    def note_reason(self, offsets: Iterable[int], reason: str) -> None:
+        self._reasons.update(dict.fromkeys(offsets, reason))
+
+    def reason(self, offset: int) -> str | None:
+        """The last reason that a worker has given for an unfinished job."""
+        return self._reasons.get(offset)
+
+    def forget_reasons(self, is_unfinished: Callable[[int], bool]) -> None:
+        """Forget the reasons of finished jobs. This is done in bulk, so that accepting a job costs nothing more."""
+        if self._reasons:
+            self._reasons = {offset: text for offset, text in self._reasons.items() if is_unfinished(offset)}
+
+    # ---- seals
+
+    def begin_sealing(self, random_key: int, random_number: int) -> bool:
+        """Choose the key and this leader's first number, where they are missing; returns whether the key is new.
+
+        A leader begins at a random number, because the topic may have letters that the stored state does not know:
+        those of a leader that failed after its copy, or those that are newer than a restored state.
+        """
+        if self._next_number is None:
+            self._next_number = random_number
+        had_key, self.key = bool(self.key), self.key or random_key
+        return not had_key
+
+    def new_seal(self, offset: int, fields: bytes) -> tuple[int, str] | None:
+        """The number and the seal of a new letter, which waits only after `add`; None before `begin_sealing`."""
+        if (number := self._next_number) is None:
+            return None
+        self._next_number = number + 1
+        signed = f"{number:x}.{self.digest(fields)}"
+        return number, f"{signed}.{self._sign(f'{offset}.{signed}'.encode(), b'seal')}"
+
+    def digest(self, fields: bytes) -> str:
+        """The digest of a record's encoded key, value and headers."""
+        return self._sign(fields, b"record")
+
+    def read_seal(self, offset: int, text: str) -> Seal | None:
+        """None unless this book has made the seal for the job at `offset`."""
+        signed, _, signature = text.rpartition(".")
+        expected = self._sign(f"{offset}.{signed}".encode(), b"seal")
+        if not self.key or not hmac.compare_digest(signature.encode(), expected.encode()):
+            return None
+        number, _, digest = signed.partition(".")
+        return Seal(int(number, 16), digest)
+
+    def _sign(self, content: bytes, purpose: bytes) -> str:
+        key = self.key.to_bytes(8, "big")
+        return hashlib.blake2b(content, key=key, person=purpose, digest_size=_SIGNATURE_BYTES).hexdigest()
+
+    # ---- the letters that wait
+
+    @property
+    def waiting_count(self) -> int:
+        return sum(letters.count for letters in self._waiting)
+
+    def add(self, number: int, offset: int) -> None:
+        """Let a letter wait, whose copy is committed."""
+        self._reasons.pop(offset, None)
+        if (index := self._index_of(number - 1)) is None:
+            self._waiting.insert(self._count_up_to(number), WaitingLetters(number, 1, offset))
+        else:
+            before = self._waiting[index]
+            lowest_offset = min(before.lowest_offset, offset)
+            self._waiting[index] = WaitingLetters(before.first_number, before.count + 1, lowest_offset)
+
+    def is_waiting(self, number: int) -> bool:
+        return self._index_of(number) is not None
+
+    def remove(self, number: int) -> bool:
+        """End the wait of a letter; False if that would make too many ranges."""
+        index = self._index_of(number)
+        assert index is not None, number
+        letters = self._waiting[index]
+        before = structs.replace(letters, count=number - letters.first_number)
+        after = structs.replace(letters, first_number=number + 1, count=letters.count - before.count - 1)
+        if before.count and after.count and len(self._waiting) >= RANGES_MAX:
+            return False
+        self._waiting[index : index + 1] = [part for part in (before, after) if part.count]
+        return True
+
+    def remove_all(self) -> None:
+        self._waiting.clear()
+
+    def _count_up_to(self, number: int) -> int:
+        """How many ranges begin at or before the number."""
+        return bisect_right(self._waiting, number, key=lambda letters: letters.first_number)
+
+    def _index_of(self, number: int) -> int | None:
+        index = self._count_up_to(number) - 1
+        is_inside = index >= 0 and number < self._waiting[index].first_number + self._waiting[index].count
+        return index if is_inside else None
+
+    # ---- the stored form
+
+    def stored_in(self, state: ShareState) -> ShareState:
+        """The state with this book."""
+        if not (self.key or self.cleared_count or self._reasons or state.reasons):
+            return state
+        offsets_by_text: dict[str, list[int]] = {}
+        size_bytes = 0
+        for offset, text in self._reasons.items():
+            size_bytes += 8 if text in offsets_by_text else 8 + len(text.encode())
+            if size_bytes > STORED_REASONS_BYTES_MAX:
+                break
+            offsets_by_text.setdefault(text, []).append(offset)
+        return structs.replace(
+            state,
+            seal_key=self.key,
+            waiting_letters=list(self._waiting),
+            cleared_count=self.cleared_count,
+            reasons=[StoredReason(text, offsets) for text, offsets in offsets_by_text.items()],
+        )

@@ -1,0 +1,131 @@
+"""`kraft group retry`: make the records of dead letters jobs again, or discard the letters."""
+
+import re
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+import click
+
+from cli.client.completion import complete_groups
+from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import Column, count, print_rows
+
+CHOSEN_MAX: Final = 1_000
+ANSWER_S: Final = 30.0
+SPACE_PAUSE_S: Final = 0.5
+SPACE_WAIT_S: Final = 15.0
+"""The command ends if workers have made space for no letter for so long."""
+_PLACE: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
+
+Row = dict[str, Any]
+
+
+def _name(letter: Mapping[str, Any]) -> str:
+    return f"{letter['partition_id']}:{letter['offset']}" if letter["partition_id"] else str(letter["offset"])
+
+
+_COLUMNS: Final = (
+    Column("LETTER", _name),
+    Column("TOPIC", "job_topic_name"),
+    Column("PARTITION", "job_partition_id"),
+    Column("OFFSET", "job_offset"),
+    Column("DELIVERIES", "delivery_count", spare=1),
+    Column("REASON", "reason"),
+)
+
+
+@command()
+@click.argument("name", metavar="GROUP", shell_complete=complete_groups)
+@click.argument("letters", metavar="[LETTER...]", nargs=-1)
+@click.option("--dry-run", is_flag=True, help="Only list the letters that wait, with their reasons.")
+@click.option("--discard", is_flag=True, help="Give the letters up instead; they stay in their topic.")
+def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) -> None:
+    """Try the dead letters of a queue again: all, or those that you name. Its workers may run meanwhile.
+
+    \b
+      kraft group retry senders --dry-run
+      kraft group retry senders
+      kraft group retry senders 3 17
+
+    A LETTER is its offset in the topic of dead letters, or PARTITION:OFFSET. The original record becomes a job of this
+    group again, with all its deliveries; no topic is written. A letter that can't be tried, as when its record is gone,
+    is named and kept, and the exit code is 1. After an interruption, run the command again.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    invocation, chosen = current(), [_parse_place(text) for text in dict.fromkeys(letters)]
+    if len(chosen) > CHOSEN_MAX:
+        raise click.UsageError(f"Name up to {CHOSEN_MAX} letters at once.")
+    client, path = HttpClient.of(invocation), f"{CLUSTER}/share-groups/{segment(name)}/dead-letters"
+    if dry_run:
+        _list(invocation, client, path, chosen)
+        return
+    if discard and not chosen:
+        invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be tried again after that.")
+    request: Row = {"discard": discard, "letters": chosen or None}
+    cleared_count, kept, last = _send_all(client, f"{path}:retry", request)
+    _print_letters(invocation, kept)
+    done = f"{'Discarded' if discard else 'Trying again'}: {count(cleared_count, 'dead letter')}."
+    invocation.notice(f"{done} Still waiting: {last['dead_count']}.")
+    _check_rest(printable(name), kept, last, is_all=not chosen)
+
+
+def _parse_place(text: str) -> Row:
+    if (match := _PLACE.fullmatch(text)) is None:
+        raise click.UsageError(f"{printable(text)}: expected a LETTER as --dry-run lists them, such as 17 or 2:17.")
+    return {"offset": int(match[2]), "partition_id": int(match[1] or 0)}
+
+
+def _list(invocation: Invocation, client: HttpClient, path: str, chosen: list[Row]) -> None:
+    page = client.get(path)
+    letters = page["letters"]
+    while page["cursor"] is not None:
+        page = client.get(f"{path}?cursor={page['cursor']}")
+        letters += page["letters"]
+    names = set(map(_name, chosen))
+    letters = [letter for letter in letters if not names or _name(letter) in names]
+    _print_letters(invocation, letters)
+    invocation.notice("A dry run: nothing was changed." if letters else "No dead letter waits.")
+
+
+def _send_all(client: HttpClient, path: str, request: Row) -> tuple[int, list[Row], Row]:
+    """Follow the cursor; returns the number of cleared letters, the kept ones, and the last answer."""
+    cleared_count, kept, progress_s = 0, [], time.monotonic()
+    while True:
+        answer = client.send("POST", path, request, repeatable=True, wait_s=ANSWER_S)
+        cleared_count += answer["cleared_count"]
+        kept += answer["kept"]
+        if answer["cleared_count"] or not answer["waits_for_space"]:
+            progress_s = time.monotonic()
+        if answer["cursor"] is None or time.monotonic() - progress_s > SPACE_WAIT_S:
+            return cleared_count, kept, answer
+        request = request | {"cursor": answer["cursor"]}
+        if answer["waits_for_space"]:
+            time.sleep(SPACE_PAUSE_S)
+
+
+def _print_letters(invocation: Invocation, letters: list[Row]) -> None:
+    if letters or invocation.is_machine_readable:
+        has_problems = any(letter["problem"] for letter in letters)
+        print_rows(invocation, [*_COLUMNS, Column("KEPT-BECAUSE", "problem")] if has_problems else _COLUMNS, letters)
+
+
+def _check_rest(group: str, kept: list[Row], last: Row, *, is_all: bool) -> None:
+    """Raise Failure unless every letter that was asked for is cleared."""
+    if last["waits_for_space"]:
+        problem = "a partition has as many unfinished jobs as share.partition.max.record.locks allows"
+        raise Failure(f"{problem}: let workers finish them, then run this again", ExitCode.CONFLICT)
+    if kept:
+        advice = (
+            f"`kraft consume {last['topic_name']} --from-beginning` shows them, `kraft group retry {group} --discard "
+            f"LETTER` gives one up, and `kraft topic trim {last['topic_name']}` deletes those that the group "
+            "does not know"
+        )
+        raise Failure(f"{count(len(kept), 'letter')} kept: {advice}", ExitCode.FAILURE)
+    if is_all and last["dead_count"]:
+        current().notice(
+            f"Those are new, or have left {last['topic_name']}: `kraft group retry {group} --dry-run` lists the new "
+            "ones, and --discard ends the count of the others."
+        )

@@ -1,0 +1,241 @@
+"""Dead letters have reasons, and make their original records jobs again exactly once (Q1, Q6)."""
+
+import base64
+
+import aiohttp
+import msgspec
+import pytest
+import pytest_asyncio
+
+from broker.replication.replica import ACKS_ALL
+from broker.shares import dead_letters
+from broker.shares.calls import OpenShare
+from broker.shares.context import ShareContext
+from cli.copying.state_restore import _queue_restores
+from metadata.access.acls import Operation, ResourceType
+from metadata.access.scram import credentials_of
+from metadata.requests import AlterUserRequest
+from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.real_groups import C, group_cluster
+from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.waiting import until
+from wire.record_batch import build_batch
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+KINDS = ResourceType.GROUP, ResourceType.TOPIC
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    settings = ["broker.session.timeout.ms=60000"]
+    async with group_cluster(tmp_path_factory.mktemp("letters"), size=3, replicas=1, settings=settings) as api:
+        yield api
+
+
+async def failed_queue(api, *values, **settings):
+    """A queue whose jobs were all rejected, each with its value as the reason."""
+    queue = await HttpQueue(api).create(*values, **settings)
+    for _ in values:
+        (job,) = await queue.acquire(1, timeout=30_000)
+        await queue.acknowledge("reject", [job], reason=job["value"]["data"])
+    await queue.described(dead_count=len(values), lag=0)
+    return queue
+
+
+async def retry(queue, *offsets, node=2, **body):
+    if offsets:
+        body["letters"] = [{"offset": offset} for offset in offsets]
+    answer = await queue.api("POST", f"{queue.path}/dead-letters:retry", json=body, node=node)
+    assert 200 == answer.status, answer
+    return answer.body
+
+
+def outcome(answer):
+    """The cleared count, the first four words of each kept letter's problem, and the letters that still count."""
+    kept = {letter["offset"]: " ".join(letter["problem"].split()[:4]).strip(":,") for letter in answer["kept"]}
+    return answer["cleared_count"], kept, answer["dead_count"]
+
+
+async def reasons(queue):
+    return [letter["reason"] for letter in (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]]
+
+
+def leader_queue(queue):
+    return queue.api.cluster.leader(queue.topic).node.shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
+
+
+async def replace_leader(queue):
+    """Open the state as a new leader does, so that the next request finds only what was stored."""
+    former = leader_queue(queue)
+    call = OpenShare(queue.name, former.partition, former.leader_epoch, former._context.node.image.quorum_id)
+    await former._context.ask_coordinator(queue.name, call)
+    return former
+
+
+async def forge(queue, headers):
+    topic = queue.api.cluster.running_nodes[0].image.topic(f"dlq.{queue.name}")
+    replica = queue.api.cluster.leader(topic).node.replica(topic.topic_id, 0)
+    await replica.append(build_batch([(None, b"forged", list(headers.items()), 1)]), acks=ACKS_ALL, timeout_ms=30_000)
+
+
+async def test_a_letter_has_the_last_reason_of_a_valid_lock_also_at_a_new_leader(nodes):
+    queue = await HttpQueue(nodes).create("a", share_retry_delays_ms="", share_delivery_count_limit=3)
+    first = await queue.acquire()
+    await queue.acknowledge("release", first, reason="first")
+    await queue.acknowledge("release", await queue.acquire(), reason="é" * 600)
+    assert [40909] == await queue.acknowledge("reject", first, reason="from a lock that has ended")
+    await replace_leader(queue)
+    await queue.acquire(lock_ms=100, timeout=30_000)
+    await queue.described(dead_count=1)
+    assert ["é" * 500] == await reasons(queue)
+    assert [] == leader_queue(queue).to_save().state.reasons
+
+
+async def test_chosen_and_then_all_letters_run_once_more_beside_a_worker(nodes, monkeypatch):
+    monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 2)
+    queue = await failed_queue(nodes, *"abc")
+    await queue.produce("held")
+    held = await queue.acquire()
+    assert (1, {}, 2) == outcome(await retry(queue, 1))
+    assert (0, {}, 2) == outcome(await retry(queue, 1))
+    assert ["a", "c"] == await reasons(queue)
+    again = await queue.acquire()
+    assert [("b", 1)] == deliveries(again)
+    assert [200, 200] == await queue.acknowledge("accept", again + held)
+    await replace_leader(queue)  # the former one is asked first, and its change is fenced
+    assert (2, {}, 0) == outcome(await retry(queue))
+    await replace_leader(queue)
+    again = await queue.acquire(timeout=30_000)
+    assert [("a", 1), ("c", 1)] == deliveries(again)
+    await queue.acknowledge("accept", again[:1])
+    await queue.acknowledge("reject", again[1:], reason="again")
+    await queue.described(dead_count=1, lag=0)
+    assert ["again"] == await reasons(queue)
+    assert 4 == leader_queue(queue).replica.high_watermark
+    coordinator = nodes.cluster.members[nodes.coordinator(queue.name)].node
+    await coordinator.shares.coordinator.watch()
+    metrics = (await nodes("GET", "/metrics", node=coordinator.broker_id)).body.decode()
+    labels = f'sharegroup="{queue.name}",topic="{queue.name}"'
+    assert f'failed_jobs_total{{{labels},end="dead"}} 4\n' in metrics
+    assert f"dead_letters{{{labels}}} 1\n" in metrics
+
+
+async def test_a_writer_of_the_letters_can_neither_forge_a_job_nor_repeat_one(nodes):
+    queue = await failed_queue(nodes, "failed")
+    await queue.produce("done")
+    await queue.acknowledge("accept", await queue.acquire())
+    (letter,) = await queue.dead_letters()
+    genuine = {header["name"]: base64.b64decode(header["value"]) for header in letter["headers"]}
+    moved = genuine | {"__dlq.errors.offset": b"1"}
+    unsealed = {name: value for name, value in moved.items() if not name.endswith("seal")}
+    for headers in genuine, moved, unsealed, moved | {"__dlq.errors.seal": b"\xff.."}, {"__dlq.errors.group": None}:
+        await forge(queue, headers)
+    unknown = dict.fromkeys((2, 3, 4), "the group does not")
+    assert (0, unknown, 1) == outcome(await retry(queue, 2, 3, 4))
+    assert (1, unknown, 0) == outcome(await retry(queue))
+    assert [("failed", 1)] == deliveries(await queue.acquire())
+    answer = await nodes("POST", f"{queue.path}/dead-letters:retry", json={"letters": [{"offset": 5}]})
+    assert (404, 40406) == (answer.status, answer.body["error_code"])
+
+
+async def test_a_letter_whose_record_is_gone_or_replaced_is_kept_until_it_is_discarded(nodes):
+    queue = await failed_queue(nodes, *"abc")
+    leader_queue(queue).replica.log.delete_records_before(1)
+    book = leader_queue(queue).letters
+    number, seal = book.new_seal(2, b"a record that a truncation has replaced")
+    book.add(number, 2)
+    leader_queue(queue).core.dead_count += 1
+    last = (await queue.dead_letters())[-1]
+    headers = {header["name"]: base64.b64decode(header["value"]) for header in last["headers"]}
+    await forge(queue, headers | {"__dlq.errors.seal": seal.encode()})
+    assert (2, dict.fromkeys((0, 3), "its record is gone"), 2) == outcome(await retry(queue))
+    assert (1, {}, 1) == outcome(await retry(queue, 0, discard=True))
+    assert (1, {}, 0) == outcome(await retry(queue, discard=True))
+    assert (0, {}, 0) == outcome(await retry(queue))
+    assert [("b", 1), ("c", 1)] == deliveries(await queue.acquire())
+
+
+async def test_the_letters_of_a_deleted_topic_name_no_record_of_its_successor(nodes):
+    queue = await failed_queue(nodes, "a")
+    await nodes("DELETE", f"{C}/topics/{queue.name}")
+    await until(lambda: not any(node.image.topic(queue.name) for node in nodes.cluster.running_nodes))
+    await queue.create("a")
+    await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
+    assert (0, {0: "the group does not"}, 0) == outcome(await retry(queue))
+    assert [] == await queue.acquire()
+
+
+async def test_a_retry_keeps_the_limit_of_unfinished_jobs_and_ends_with_the_letters_of_its_start(nodes):
+    queue = await failed_queue(nodes, *"ab", share_partition_max_record_locks=1)
+    answer = await retry(queue)
+    assert ((1, {}, 1), True) == (outcome(answer), answer["waits_for_space"])
+    await queue.acknowledge("reject", await queue.acquire())
+    await queue.described(dead_count=2)
+    answer = await retry(queue, cursor=answer["cursor"])
+    assert ((1, {}, 1), None) == (outcome(answer), answer["cursor"])
+    assert [("b", 1)] == deliveries(await queue.acquire())
+
+
+async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before_them(nodes, monkeypatch):
+    monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+    queue = await failed_queue(nodes, *"ab")
+    await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "latest"})
+    assert (1, {}, 1) == outcome(await retry(queue, 0))
+    group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.coordinator.group(queue.name)
+    (copy,) = group.copies()
+    copy = msgspec.msgpack.decode(msgspec.msgpack.encode(copy), type=type(copy))
+    await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "earliest"})
+    assert (0, {}, 0) == outcome(await retry(queue))
+    assert 204 == (await nodes("DELETE", queue.path)).status
+    ((path, document),) = _queue_restores(queue.name, [(copy, 2)])
+    assert 204 == (await nodes("POST", path, json=document)).status
+    assert (1, {}, 0) == outcome(await retry(queue))
+    assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
+
+
+async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_must_be_chosen(nodes, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(ShareContext, "has_version_5", False)
+        queue = await failed_queue(nodes, *"ab")
+        state = leader_queue(queue).to_save().state
+        assert (0, [], []) == (state.seal_key, state.waiting_letters, state.reasons)
+    assert (0, dict.fromkeys((0, 1), "it has no seal"), 2) == outcome(await retry(queue))
+    for _ in range(2):
+        assert 1 == (await retry(queue, 1))["dead_count"]
+    assert [("b", 1)] == deliveries(await queue.acquire())
+
+
+async def test_a_dropped_job_is_in_health_also_at_a_new_leader(nodes):
+    queue = await HttpQueue(nodes).create("a", errors_deadletterqueue_topic_name="")
+    await queue.acknowledge("reject", await queue.acquire())
+    await replace_leader(queue)
+    await queue.described(dropped_count=1)
+    leader = nodes.cluster.leader(queue.topic).node
+    await leader.shares.leader.sweep()
+    await until(lambda: any(f"has dropped 1 job of {queue.name}-0" in notice for notice in leader.health().notices))
+
+
+async def test_http_workers_are_listed_with_their_jobs(nodes):
+    queue = await HttpQueue(nodes).create(*"abc")
+    for agent, count in ("busy", 3), ("idle", 1):
+        await queue.ask(count, headers={"User-Agent": agent})
+    workers = (await queue.described())["http_workers"]
+    assert [("busy", 3), ("idle", 0)] == [(worker["user_agent"], worker["acquired_count"]) for worker in workers]
+
+
+async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read_the_letters(tmp_path):
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        node = api.cluster.running_nodes[0]
+        await set_acls(node, *(allow("ANONYMOUS", Operation.ALL, kind, "*") for kind in KINDS))
+        queue = await failed_queue(api, "secret")
+        await node.admin(AlterUserRequest(name="bob", credentials=credentials_of("password", salt=b"s")), timeout_s=30)
+        bob = {"Authorization": aiohttp.encode_basic_auth("bob", "password")}
+        reading = [allow("bob", Operation.READ, kind, queue.name) for kind in KINDS]
+        path = f"{queue.path}/dead-letters"
+        for acl in reading:
+            await set_acls(node, acl)
+            for body in {}, {"letters": [{"offset": 0}]}, {"discard": True}:
+                assert 403 == (await api("POST", f"{path}:retry", json=body, headers=bob)).status
+        await set_acls(node, *reading)
+        assert [None] == [letter["reason"] for letter in (await api("GET", path, headers=bob)).body["letters"]]
+        assert 1 == (await api("POST", f"{path}:retry", json={}, headers=bob)).body["cleared_count"]
