@@ -88,6 +88,16 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
         yield part_with(others[start : start + ENTRIES_MAX])
 
 
+def single_versions(copy: RegistryCopy) -> Iterator[tuple[Place, RegistryPart]]:
+    """Yield each version of a copy as a part of its own, with all that it refers to."""
+    schemas = {schema.schema_id: schema for schema in copy.schemas}
+    versions = {(version.subject, version.version): version for version in copy.versions}
+    for place in versions:
+        taken: dict[Place | int, Entry] = {}
+        _take(place, versions, schemas, taken)
+        yield place, part_with(taken.values())
+
+
 def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> RegistryCopy:
     """Some subjects of a copy, with their settings and all that they refer to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
@@ -173,14 +183,17 @@ def _soft_deletions(registry: Registry, copy: RegistryCopy) -> Iterator[StoredVe
 
 
 def _ids_and_settings(registry: Registry, copy: RegistryCopy) -> Iterator[Entry]:
-    """A level or a mode that is set here stays."""
+    """A setting that is set here stays."""
     for retired in copy.retired:
         _check_id(registry, retired.schema_id, retired.fingerprint)
         if retired.schema_id not in registry.retired and retired.schema_id not in registry.schemas:
             yield retired
     for settings in copy.settings:
         own = own_settings(registry, settings.subject)
-        merged = structs.replace(own, level=own.level or settings.level, mode=own.mode or settings.mode)
+        normalize = settings.normalize if own.normalize is None else own.normalize
+        merged = structs.replace(
+            own, level=own.level or settings.level, mode=own.mode or settings.mode, normalize=normalize
+        )
         if merged != own:
             yield merged
 

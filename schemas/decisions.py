@@ -5,7 +5,7 @@ Invariant (C1): a new schema gets an id that no schema has had.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from uuid import UUID
 
@@ -21,6 +21,7 @@ from schemas.model import (
     STORED_BYTES_MAX,
     VERSIONS_MAX,
     Change,
+    Definition,
     Entry,
     Level,
     Mode,
@@ -32,7 +33,7 @@ from schemas.model import (
     StoredVersion,
     SubjectSettings,
 )
-from schemas.registry import Registry, missing_reference, size_of
+from schemas.registry import Registry, definition_of, missing_reference, size_of
 
 
 def check_source(source: SchemaSource) -> None:
@@ -52,12 +53,34 @@ def check_source(source: SchemaSource) -> None:
 
 def with_fixed_references(registry: Registry, source: SchemaSource) -> SchemaSource:
     """Replace the version `LATEST` in references by its number."""
+    return structs.replace(source, references=tuple(_fixed(registry, reference) for reference in source.references))
 
-    def fixed(reference: SchemaReference) -> SchemaReference:
-        latest = next(registry.newest_first(reference.subject), None) if reference.version == LATEST else None
-        return reference if latest is None else structs.replace(reference, version=latest.version)
 
-    return structs.replace(source, references=tuple(map(fixed, source.references)))
+def _fixed(registry: Registry, reference: SchemaReference) -> SchemaReference:
+    latest = next(registry.newest_first(reference.subject), None) if reference.version == LATEST else None
+    return reference if latest is None else structs.replace(reference, version=latest.version)
+
+
+def check_references_are_live(registry: Registry, references: Iterable[SchemaReference]) -> None:
+    for reference in references:
+        if (version := registry.version_at(reference.subject, reference.version)) is None or version.is_deleted:
+            raise missing_reference(reference)
+
+
+def definition_with_drafts(registry: Registry, source: SchemaSource, drafts: Mapping[str, SchemaSource]) -> Definition:
+    """Return the definition that the schema would have after each draft was registered in its subject."""
+
+    def is_draft(reference: SchemaReference) -> bool:
+        return reference.version == LATEST and reference.subject in drafts
+
+    def find(reference: SchemaReference) -> SchemaSource:
+        if is_draft(reference):
+            return drafts[reference.subject]
+        return registry.referenced(_fixed(registry, reference)).source
+
+    registered = (_fixed(registry, reference) for reference in source.references if not is_draft(reference))
+    check_references_are_live(registry, registered)
+    return definition_of(source, find)
 
 
 def check_writable(registry: Registry, subject: str) -> None:
@@ -101,9 +124,7 @@ def register(registry: Registry, subject: str, source: SchemaSource, fingerprint
     if registry.mode(subject) is Mode.IMPORT:
         message = f"subject {subject!r} is in the mode IMPORT: give the schema's id, or set the mode to READWRITE"
         raise RegistryError(Code.NOT_PERMITTED, message)
-    for reference in source.references:
-        if (version := registry.version_at(reference.subject, reference.version)) is None or version.is_deleted:
-            raise missing_reference(reference)
+    check_references_are_live(registry, source.references)
     entries: list[Entry] = []
     if (schema_id := registry.id_with(fingerprint)) is None:
         if (schema_id := registry.next_id) > NUMBER_MAX:
@@ -168,6 +189,11 @@ def set_level(registry: Registry, subject: str, level: Level | None) -> list[Cha
     return _settings(registry, structs.replace(own_settings(registry, subject), level=level))
 
 
+def set_normalize(registry: Registry, subject: str, *, normalize: bool | None) -> list[Change]:
+    check_writable(registry, subject)
+    return _settings(registry, structs.replace(own_settings(registry, subject), normalize=normalize))
+
+
 def set_mode(registry: Registry, subject: str, mode: Mode | None, *, force: bool) -> list[Change]:
     if mode is Mode.IMPORT and registry.mode(subject) is not Mode.IMPORT and not force:
         subjects = registry.subjects("") if subject == GLOBAL else [subject]
@@ -183,7 +209,7 @@ def own_settings(registry: Registry, subject: str) -> SubjectSettings:
 def _settings(registry: Registry, settings: SubjectSettings) -> list[Change]:
     if settings == own_settings(registry, settings.subject):
         return []
-    if settings.level is None and settings.mode is None:
+    if settings == SubjectSettings(subject=settings.subject):
         return [Removal(settings)]
     if settings.subject not in registry.settings:
         check_space(registry, [settings])

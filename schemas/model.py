@@ -87,7 +87,7 @@ References: TypeAlias = Annotated[tuple[SchemaReference, ...], Meta(max_length=1
 
 
 class SchemaMetadata(Struct, frozen=True, omit_defaults=True):
-    """What clients store with a schema. It is part of the schema's identity, and has no other effect."""
+    """What clients store with a schema. It is part of the schema's identity; see `metadata_rules`."""
 
     tags: Mapping[str, Names] | None = None
     properties: Mapping[str, str] | None = None
@@ -156,11 +156,13 @@ class HighestId(Struct, frozen=True, gc=False):
 
 
 class SubjectSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The level and the mode of a subject; the empty subject has those of all others."""
+    """The settings of a subject; the empty subject has those of all others."""
 
     subject: str
     level: Level | None = None
     mode: Mode | None = None
+    normalize: bool | None = None
+    """Kept for tools that set it and read it back. It has no effect, because look-ups always normalize."""
 
 
 Entry: TypeAlias = StoredSchema | StoredVersion | RetiredId | HighestId | SubjectSettings

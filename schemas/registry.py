@@ -166,9 +166,6 @@ class Registry:
             raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found in subject {subject!r}")
         return found
 
-    def version_with(self, subject: str, fingerprint: bytes, *, deleted: bool = False) -> StoredVersion | None:
-        return next((one for one in self.versions_of(subject, fingerprint) if deleted or not one.is_deleted), None)
-
     def versions_of(self, subject: str, fingerprint: bytes) -> list[StoredVersion]:
         """The subject's versions of this schema: live ones first, then by the lowest id and the highest number."""
         found = (
@@ -183,6 +180,10 @@ class Registry:
 
     def mode(self, subject: str) -> Mode:
         return next(settings.mode for settings in self._settings_of(subject) if settings.mode is not None)
+
+    def normalize(self, subject: str) -> bool | None:
+        values = (settings.normalize for settings in self._settings_of(subject))
+        return next((value for value in values if value is not None), None)
 
     def _settings_of(self, subject: str) -> Iterator[SubjectSettings]:
         yield from (self.settings[name] for name in (subject, GLOBAL) if name in self.settings)

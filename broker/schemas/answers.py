@@ -81,7 +81,12 @@ def _list_referring(registry: Registry, call: calls.ListReferringSchemas) -> lis
 
 def _get_settings(registry: Registry, call: calls.GetSubjectSettings) -> tuple[SubjectSettings, SubjectSettings]:
     subject = call.subject
-    in_force = SubjectSettings(subject=subject, level=registry.level(subject), mode=registry.mode(subject))
+    in_force = SubjectSettings(
+        subject=subject,
+        level=registry.level(subject),
+        mode=registry.mode(subject),
+        normalize=registry.normalize(subject),
+    )
     return own_settings(registry, subject), in_force
 
 

@@ -87,6 +87,9 @@ class CheckSchema(BrokerCall[list[str]], frozen=True):
     subject: str
     source: SchemaSource
     version: int | None
+    has_empty_metadata: bool = False
+    drafts: dict[str, SchemaSource] | None = None
+    """By subject: a schema that is not registered yet, and that references to the version `LATEST` mean."""
 
 
 class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], frozen=True):
@@ -117,6 +120,11 @@ class RegisterSchema(BrokerCall[Registered], frozen=True):
     schema_id: int | None = None
     """Only in the mode IMPORT; it may come with a GUID, as text."""
     guid: str | None = None
+    has_empty_metadata: bool = False
+    """The client has sent empty metadata, so the version must not inherit any.
+
+    `source` can't say so: a coordinator of an older release would make the empty metadata part of the fingerprint.
+    """
 
 
 class DeleteVersions(BrokerCall[list[int]], frozen=True):
@@ -130,6 +138,13 @@ class SetSubjectLevel(BrokerCall[SubjectSettings], frozen=True):
 
     subject: str
     level: Level | None
+
+
+class SetSubjectNormalize(BrokerCall[None], frozen=True):
+    """Sent only from metadata version 5 on."""
+
+    subject: str
+    normalize: bool | None
 
 
 class SetSubjectMode(BrokerCall[SubjectSettings], frozen=True):
@@ -153,7 +168,7 @@ COORDINATOR_CALLS: Final = tuple(
     call for call in BrokerCall.__subclasses__() if call.__module__ == __name__ and call is not ForgetSchemas
 )
 """The calls above that the registry's coordinator answers."""
-ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectMode, ImportRegistry)
+ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectNormalize, SetSubjectMode, ImportRegistry)
 """The first of these creates the registry's log."""
 
 

@@ -18,13 +18,16 @@ from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import ExportedPart, Registered
 from broker.schemas.jobs import Analyse, Compare
+from broker.schemas.version_search import AnalysedSchema, VersionSearch
 from broker.schemas.worker_process import WorkerProcess
 from schemas import decisions
 from schemas.copies import ENTRIES_MAX, PART_BYTES, RegistryCopy, import_copy, in_order_of_use, part_with
 from schemas.errors import Code, RegistryError, invalid_schema
+from schemas.metadata_rules import inherited_metadata
 from schemas.model import (
     LATEST,
     Change,
+    Definition,
     Entry,
     Level,
     Mode,
@@ -34,7 +37,6 @@ from schemas.model import (
     StoredSchema,
     StoredVersion,
     SubjectSettings,
-    fingerprint_of,
 )
 from schemas.registry import Registry, definition_of, size_of
 from schemas.subjects import subject_named
@@ -69,6 +71,7 @@ class RegistryCoordinator:
         self._log = log
         self._registry = log.registry
         self._worker = worker
+        self._search = VersionSearch(log.registry, worker)
         self._now_ms = now_ms
         self._turn = asyncio.Lock()
         self._exports: dict[str, list[Entry]] = {}
@@ -87,26 +90,24 @@ class RegistryCoordinator:
 
     # ---- schemas
 
-    async def _analyse(self, source: SchemaSource, find: Find) -> tuple[SchemaSource, bytes]:
-        """Return the schema as it is stored, and its fingerprint."""
+    async def _analyse(self, source: SchemaSource, find: Find) -> AnalysedSchema:
         decisions.check_source(source)
         referenced = [find(reference).fingerprint for reference in source.references]
         analysis = await self._worker.run(Analyse(definition_of(source, lambda reference: find(reference).source)))
         if not source.descriptor:
             source = structs.replace(source, text=analysis.text, descriptor=analysis.descriptor)
             decisions.check_source(source)
-        return source, fingerprint_of(source, analysis.digest, referenced)
+        return AnalysedSchema(source, analysis.digest, referenced)
 
-    def _analyse_given(self, source: SchemaSource) -> Awaitable[tuple[SchemaSource, bytes]]:
+    def _analyse_given(self, source: SchemaSource) -> Awaitable[AnalysedSchema]:
         return self._analyse(decisions.with_fixed_references(self._registry, source), self._registry.referenced)
 
     def _registered(self, version: StoredVersion, *, is_new: bool = False) -> Registered:
         return Registered(version, self._registry.schema_of(version), is_new)
 
-    async def _problems(self, source: SchemaSource, others: Sequence[StoredVersion], level: Level) -> list[str]:
+    async def _problems(self, definition: Definition, others: Sequence[StoredVersion], level: Level) -> list[str]:
         """Refuse an invalid schema; return why it is not compatible with these versions."""
         registry, problems, start = self._registry, list[str](), 0
-        definition = registry.definition_of(source)
         while True:
             some, size_bytes = [], 0
             for version in others[start : start + COMPARED_AT_ONCE]:
@@ -121,42 +122,53 @@ class RegistryCoordinator:
 
     async def look_up(self, call: calls.LookUpSchema) -> Registered:
         self._registry.check_subject(call.subject, deleted=call.deleted)
-        _, fingerprint = await self._analyse_given(call.source)
-        if (version := self._registry.version_with(call.subject, fingerprint, deleted=call.deleted)) is None:
+        schema = await self._analyse_given(call.source)
+        if (version := await self._search.find(call.subject, schema, deleted=call.deleted)) is None:
             raise RegistryError(Code.SCHEMA_NOT_FOUND, f"Schema not found: no version of {call.subject!r} is this one")
         return self._registered(version)
 
     async def check(self, call: calls.CheckSchema) -> list[str]:
         registry, subject = self._registry, call.subject
-        source, fingerprint = await self._analyse_given(call.source)
+        if call.drafts:
+            definition = decisions.definition_with_drafts(registry, call.source, call.drafts)
+        else:
+            schema = await self._analyse_given(call.source)
+            if call.version is None:
+                registration = calls.RegisterSchema(subject, call.source, has_empty_metadata=call.has_empty_metadata)
+                if await self._repeated(registration, schema) is not None:
+                    return []
+                decisions.check_references_are_live(registry, schema.source.references)
+            definition = registry.definition_of(schema.source)
         if call.version is None:
-            if registry.version_with(subject, fingerprint) is not None:
-                return []
             others = decisions.versions_to_check(registry, subject)
         elif call.version == LATEST and not registry.has_subject(subject):
             others = []
         else:
             others = [registry.version(subject, call.version)]
         level = registry.level(subject)
-        return await self._problems(source, [] if level is Level.NONE else others, level)
+        return await self._problems(definition, [] if level is Level.NONE else others, level)
 
     async def register(self, call: calls.RegisterSchema) -> Registered:
         registry, subject = self._registry, call.subject
         if registry.has_subject(subject):  # producers repeat their schema at each start, and need not wait for a turn
-            _, fingerprint = await self._analyse_given(call.source)
-            if (known := self._repeated(call, fingerprint)) is not None:
+            schema = await self._analyse_given(call.source)
+            if (known := await self._repeated(call, schema)) is not None:
                 return known
         async with self._changing():
-            source, fingerprint = await self._analyse_given(call.source)
-            if (known := self._repeated(call, fingerprint)) is not None:
+            schema = await self._analyse_given(call.source)
+            if (known := await self._repeated(call, schema)) is not None:
                 return known
             if call.schema_id is not None:
-                return await self._register_with_id(call, call.schema_id, source, fingerprint)
-            entries = decisions.register(registry, subject, source, fingerprint, self._now_ms())
-            if call.version not in (None, number := decisions.next_version(registry, subject)):
+                return await self._register_with_id(call, call.schema_id, schema.source, schema.fingerprint)
+            number = decisions.next_version(registry, subject)
+            if schema.source.metadata is None and not call.has_empty_metadata:
+                schema = schema.with_metadata(inherited_metadata(registry, subject, number))
+                decisions.check_source(schema.source)
+            entries = decisions.register(registry, subject, schema.source, schema.fingerprint, self._now_ms())
+            if call.version not in (None, number):
                 raise invalid_schema(f"the next version of the subject is {number}, not {call.version}")
-            level = registry.level(subject)
-            if problems := await self._problems(source, decisions.versions_to_check(registry, subject), level):
+            level, others = registry.level(subject), decisions.versions_to_check(registry, subject)
+            if problems := await self._problems(registry.definition_of(schema.source), others, level):
                 raise RegistryError(
                     Code.INCOMPATIBLE,
                     f"Schema being registered is incompatible with an earlier schema for subject {subject!r}, whose "
@@ -165,12 +177,26 @@ class RegistryCoordinator:
             await self._log.write(entries)
             return self._registered(registry.version(subject, number), is_new=True)
 
-    def _repeated(self, call: calls.RegisterSchema, fingerprint: bytes) -> Registered | None:
-        for version in self._registry.versions_of(call.subject, fingerprint):
-            is_meant = call.version in (None, version.version) and call.schema_id in (None, version.schema_id)
-            if is_meant and not version.is_deleted and call.guid is None:
-                return self._registered(version)
-        return None
+    async def _repeated(self, call: calls.RegisterSchema, schema: AnalysedSchema) -> Registered | None:
+        """Return the version that makes this registration needless."""
+        if call.guid is not None:
+            return None
+        if call.schema_id is not None:  # an id names exactly one schema (C1)
+            for exact in self._registry.versions_of(call.subject, schema.fingerprint):
+                if not exact.is_deleted and call.version in (None, exact.version) and call.schema_id == exact.schema_id:
+                    return self._registered(exact)
+            return None
+        # A client that sends a descriptor counts the messages of maps in the indexes that it writes, and the normal
+        # form has lost their places. So a descriptor in another spelling becomes a version of its own.
+        is_descriptor = schema.source.text != call.source.text
+
+        def is_meant(version: StoredVersion) -> bool:
+            return call.version in (None, version.version) and (
+                not is_descriptor or schema.is_spelled_as(self._registry.schema_of(version))
+            )
+
+        version = await self._search.find(call.subject, schema, is_meant, has_empty_metadata=call.has_empty_metadata)
+        return None if version is None else self._registered(version)
 
     async def _register_with_id(
         self, call: calls.RegisterSchema, schema_id: int, source: SchemaSource, fingerprint: bytes
@@ -203,6 +229,10 @@ class RegistryCoordinator:
             former = decisions.own_settings(self._registry, call.subject)
             await self._log.write(decisions.set_level(self._registry, call.subject, call.level))
         return former
+
+    async def set_normalize(self, call: calls.SetSubjectNormalize) -> None:
+        async with self._changing():
+            await self._log.write(decisions.set_normalize(self._registry, call.subject, normalize=call.normalize))
 
     async def set_mode(self, call: calls.SetSubjectMode) -> SubjectSettings:
         async with self._changing():
@@ -243,10 +273,12 @@ class RegistryCoordinator:
         async with self._changing():
             for schema in in_order_of_use(part):
                 try:
-                    source, fingerprint = await self._analyse(schema.source, find)
+                    parsed = await self._analyse(schema.source, find)
                 except RegistryError as error:
                     raise RegistryError(error.code, f"schema {schema.schema_id}: {error.message}") from None
-                analysed[schema.schema_id] = structs.replace(schema, source=source, fingerprint=fingerprint)
+                analysed[schema.schema_id] = structs.replace(
+                    schema, source=parsed.source, fingerprint=parsed.fingerprint
+                )
             entries = import_copy(self._registry, structs.replace(part, schemas=list(analysed.values())))
             versions = (entry for entry in entries if isinstance(entry, StoredVersion))
             added = sum(self._registry.version_at(one.subject, one.version) is None for one in versions)
@@ -261,6 +293,7 @@ METHODS: Final[dict[type, Callable[[RegistryCoordinator, Any], Awaitable[Any]]]]
     calls.RegisterSchema: RegistryCoordinator.register,
     calls.DeleteVersions: RegistryCoordinator.delete,
     calls.SetSubjectLevel: RegistryCoordinator.set_level,
+    calls.SetSubjectNormalize: RegistryCoordinator.set_normalize,
     calls.SetSubjectMode: RegistryCoordinator.set_mode,
     calls.ExportRegistry: RegistryCoordinator.export,
     calls.ImportRegistry: RegistryCoordinator.import_part,

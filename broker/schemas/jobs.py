@@ -29,6 +29,12 @@ class Analyse(Job[Analysis], frozen=True):
     definition: Definition
 
 
+class Normalise(Job[bytes], frozen=True):
+    """The result is the digest of the schema's normal form."""
+
+    definition: Definition
+
+
 class Compare(Job[list[list[str]]], frozen=True):
     """Check that a schema may be registered. The result has its problems with each of the first of `others`."""
 
@@ -60,4 +66,4 @@ class JobAnswer(Struct, frozen=True, array_like=True):
     message: str = ""
 
 
-AnyJob: TypeAlias = Analyse | Compare | Convert
+AnyJob: TypeAlias = Analyse | Normalise | Compare | Convert

@@ -30,6 +30,7 @@ from broker.schemas.jobs import (
     Convert,
     JobAnswer,
     Mismatch,
+    Normalise,
 )
 from schemas.errors import Code, MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema
@@ -94,6 +95,8 @@ def work_on(job: AnyJob) -> JobAnswer:
             case Analyse():
                 parsed = _schemas()[job.definition]
                 result: object = Analysis(hashlib.sha256(parsed.canonical).digest(), parsed.text, parsed.descriptor)
+            case Normalise():
+                result = hashlib.sha256(_schemas()[job.definition].normal_form()).digest()
             case Compare():
                 result = list(_compare(job))
             case Convert():

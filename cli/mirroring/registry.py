@@ -12,10 +12,11 @@ from typing import Final
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
-from cli.schemas.registry_copies import RegistryReader, check_import, import_copy
+from cli.schemas.registry_copies import ForeignCopy, RegistryReader, import_copy
+from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
-from schemas.copies import RegistryCopy
 
 READ_EVERY_S: Final = 60.0
 REST_FACTOR: Final = 20
@@ -38,13 +39,13 @@ class RegistryCopier:
     async def copy(self) -> None:
         """Raises Failure."""
         try:
-            copy = await asyncio.to_thread(self._read_if_changed)
+            foreign = await asyncio.to_thread(self._read_if_changed)
         except Failure as failure:
             raise Failure(f"--schemas: {self._explain(failure)}", failure.exit_code) from None
-        if copy is not None:
+        if foreign is not None:
             self._refusal = None
             try:
-                await self._import(copy)
+                await self._import(foreign)
             except Failure as failure:
                 self._refusal = failure
                 self._due_s = 0.0 if failure.exit_code is ExitCode.UNAVAILABLE else self._due_s
@@ -57,16 +58,16 @@ class RegistryCopier:
             return f"{self._client.server} refuses the login: see basic.auth.user.info in --from-config"
         return failure.problem
 
-    def _read_if_changed(self) -> RegistryCopy | None:
+    def _read_if_changed(self) -> ForeignCopy | None:
         began_s = time.monotonic()
         subjects = self._client.request("GET", f"{self._base}/subjects", repeatable=True).body
         if self._follows and began_s < self._due_s and subjects == self._subjects and not self._has_next_id():
             return None
-        copy = RegistryReader(self._client, self._base).read(None)
-        self._next_id = max(self._next_id, 1 + max((schema.schema_id for schema in copy.schemas), default=0))
+        foreign = RegistryReader(self._client, self._base).read_to_import(None)
+        self._next_id = max(self._next_id, 1 + max((schema.schema_id for schema in foreign.copy.schemas), default=0))
         self._subjects, now_s = subjects, time.monotonic()
         self._due_s = now_s + max(READ_EVERY_S, REST_FACTOR * (now_s - began_s))
-        return copy
+        return foreign
 
     def _has_next_id(self) -> bool:
         try:
@@ -78,7 +79,9 @@ class RegistryCopier:
         self._next_id += 1  # also if no subject that the user may see has it
         return True
 
-    async def _import(self, copy: RegistryCopy) -> None:
-        await self._target.call(lambda client: check_import(client, copy))
+    async def _import(self, foreign: ForeignCopy) -> None:
+        copy = await self._target.call(lambda client: importable_copy(client, foreign))
         await self._target.call(lambda client: import_copy(client, copy))
         self._troubles.notice_once(f"This cluster has the registry's {count(len(copy.schemas), 'schema')}.")
+        for line in (*left_out_lines(foreign), *setting_lines(foreign)):
+            self._troubles.notice_once(printable(f"--schemas: {line}"))

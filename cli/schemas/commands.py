@@ -14,7 +14,8 @@ import click
 from cli.client.http_client import HttpClient, RequestFailure, segment
 from cli.client.login import Login, ServerAccess
 from cli.client.other_registry import registry_client
-from cli.schemas.registry_copies import RegistryReader, check_import, import_copy
+from cli.schemas.registry_copies import RegistryReader, import_copy
+from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines
 from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -24,7 +25,7 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
 from schemas.copies import RegistryCopy
 from schemas.errors import Code
-from schemas.model import Level
+from schemas.model import LATEST, Level, Mode
 
 COMMANDS: Final = {
     "register": ("cli.schemas.commands:register", "Register a file as the next version of a subject."),
@@ -168,30 +169,46 @@ def register(*, subject: str, **options: Any) -> None:
 def check(*, subject: str, **options: Any) -> None:
     """Check that FILE is valid, and compatible with SUBJECT; it changes nothing.
 
-    If not, it prints each place with the reason, and the exit code is 1.
+    If not, it prints each place with the reason, and the exit code is 1. The verdict is that of `register`: the files
+    that a .proto imports are checked too, and count as they are on disk.
     """
     client = HttpClient.of(current())
+    drafts: list[Body] = []  # the imports that `register` would register first
 
-    def version_of(name: str, body: Body) -> int:
-        try:
-            return int(_send(client, _path(name), name, body)["version"])
-        except RequestFailure as failure:
-            if failure.error_code == Code.SUBJECT_NOT_FOUND:
-                raise Failure(
-                    f"the import {printable(name)} is not registered: register it first", failure.exit_code
-                ) from None
-            if failure.error_code != Code.SCHEMA_NOT_FOUND:
-                raise
-        if problems := _problems(client, name, body):
+    def uses_drafts(body: Body) -> bool:
+        subjects = {draft["subject"] for draft in drafts}
+        return any(used["version"] == LATEST and used["subject"] in subjects for used in body["references"])
+
+    def check_as_new(name: str, body: Body) -> list[str]:
+        problems = _problems(client, name, {**body, "drafts": drafts} if uses_drafts(body) else body)
+        mode = client.get(f"/mode/{segment(name)}?defaultToGlobal=true")["mode"]
+        if not problems and mode != Mode.READWRITE and (uses_drafts(body) or _version_of(client, name, body) is None):
+            raise Failure(f"{printable(name)} is in the mode {mode}, so it takes no new version: set it to READWRITE")
+        return problems
+
+    def check_import(name: str, body: Body) -> int:
+        if not uses_drafts(body) and (version := _version_of(client, name, body)) is not None:
+            return version
+        if problems := check_as_new(name, body):
             _refuse(client, name, problems)
-        current().notice(f"The import {printable(name)} has changed compatibly; its last registered version is used.")
-        return -1
+        current().notice(f"The import {printable(name)} would be registered too.")
+        drafts.append({"subject": name, "schema": body["schema"], "references": body["references"]})
+        return LATEST
 
-    problems = _problems(client, subject, _body(options, version_of))
+    problems = check_as_new(subject, _body(options, check_import))
     text = [] if problems else [f"{options['file']} is compatible with {printable(subject)}."]
     print_document(current(), {"subject": subject, "is_compatible": not problems, "messages": problems}, text)
     if problems:
         _refuse(client, subject, problems)
+
+
+def _version_of(client: HttpClient, subject: str, body: Body) -> int | None:
+    try:
+        return int(_send(client, _path(subject), subject, body)["version"])
+    except RequestFailure as failure:
+        if failure.error_code not in (Code.SUBJECT_NOT_FOUND, Code.SCHEMA_NOT_FOUND):
+            raise
+        return None
 
 
 def _versions(client: HttpClient, query: str) -> Iterator[Any]:
@@ -372,24 +389,41 @@ def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, 
 
     It changes nothing if an id or a version means another schema here. Run it again to bring new versions and
     soft deletions; it names the levels that differ, and leaves them.
+
+    A version that Kraft cannot take is left out and named, and the exit code is 1. No new schema gets its id.
     """
     invocation = current()
     source, base = _source_of(url, **login)
     is_wanted = None if pattern is None else pattern.fullmatch
     try:
-        copy = RegistryReader(source, base).read(is_wanted)
+        foreign = RegistryReader(source, base).read_to_import(is_wanted)
     except Failure as failure:
         raise Failure(f"--from {url}: {failure.message}", failure.exit_code) from None
     client = HttpClient.of(invocation)
-    check_import(client, copy)
+    copy = importable_copy(client, foreign)
     added = None if dry_run else import_copy(client, copy)
     subjects = len({version.subject for version in copy.versions})
     contents = f"{count(len(copy.versions), 'version')} of {count(subjects, 'subject')}"
     text = f"{contents} can be imported." if added is None else f"Imported {contents}; {added:,} of them are new here."
-    print_document(invocation, {"subjects": subjects, "versions": len(copy.versions), "added_versions": added}, [text])
-    if not dry_run:
-        for line in _level_notices(client, copy, is_wanted):
-            invocation.notice(printable(line))
+    document = {
+        "subjects": subjects,
+        "versions": len(copy.versions),
+        "added_versions": added,
+        "left_out": [
+            {"subject": subject, "version": number, "reason": reason}
+            for (subject, number), reason in sorted(foreign.left_out.items())
+        ],
+        "unapplied_settings": foreign.unapplied_settings,
+    }
+    print_document(invocation, document, [text])
+    for line in (*setting_lines(foreign), *(() if dry_run else _level_notices(client, copy, is_wanted))):
+        invocation.notice(printable(line))
+    if foreign.left_out:
+        lines = "".join(f"\n  {printable(line)}" for line in left_out_lines(foreign))
+        raise Failure(
+            f"{count(len(foreign.left_out), 'version')} cannot be imported, so the records that name them cannot be "
+            f"decoded here. An import keeps new schemas from their ids.{lines}"
+        )
 
 
 def _level_notices(client: HttpClient, copy: RegistryCopy, is_wanted: Callable[[str], object] | None) -> Iterator[str]:

@@ -1,29 +1,36 @@
 """Reads a registry into a copy, and imports a copy into the cluster. All of it is checked before any is written."""
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass
 from http import HTTPStatus
+from itertools import filterfalse
 from typing import Any, Final
 from uuid import UUID
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
 from cli.terminal.failure import Failure
 from schemas.copies import RegistryCopy, parts_of
+from schemas.errors import RegistryError
+from schemas.foreign_settings import unapplied_settings
 from schemas.model import (
     GLOBAL,
+    SCHEMA_TYPES,
     Level,
+    Mode,
     Number,
     SchemaMetadata,
     SchemaReference,
     SchemaSource,
-    SchemaType,
     StoredSchema,
     StoredVersion,
     SubjectSettings,
 )
-from schemas.subjects import topic_of
+from schemas.registry import Place
+from schemas.subjects import DEFAULT_CONTEXT, subject_named, topic_of
 
 EXPORT_ATTEMPTS: Final = 3
 ATTEMPT_S: Final = 30.0
@@ -33,7 +40,7 @@ ATTEMPT_S: Final = 30.0
 class _Version(Struct, rename="camel"):
     id: Number
     schema: str
-    schema_type: SchemaType = "AVRO"
+    schema_type: str = "AVRO"
     guid: UUID | None = None
     references: tuple[SchemaReference, ...] | None = None
     metadata: SchemaMetadata | None = None
@@ -44,6 +51,24 @@ class _Version(Struct, rename="camel"):
 
 class _Config(Struct, rename="camel"):
     compatibility_level: Level | None = None
+    normalize: bool | None = None
+
+
+class _Mode(Struct):
+    mode: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ForeignCopy:
+    """What was read from a registry, and what of it the cluster does not get."""
+
+    copy: RegistryCopy
+    left_out: dict[Place, str]
+    """Versions, each with the reason."""
+    unapplied_settings: dict[str, list[str]]
+    """By subject."""
+    ids: dict[Place, int]
+    """Of all versions that were read."""
 
 
 class _Page(Struct):
@@ -77,27 +102,50 @@ class RegistryReader:
         self._client = client
         self._base = base
         self._schemas: dict[int, StoredSchema] = {}
-        self._versions: dict[tuple[str, int], StoredVersion] = {}
+        self._versions: dict[Place, StoredVersion] = {}
+        self._left_out: dict[Place, str] = {}
+        self._unapplied_settings: dict[str, list[str]] = {}
+        self._ids: dict[Place, int] = {}
 
     def read(self, is_wanted: Callable[[str], object] | None) -> RegistryCopy:
         """The subjects with their levels and all that they refer to. None: all, and the level of the registry."""
-        settings = []
-        subjects: list[str] = list(filter(is_wanted, self._get("/subjects?deleted=true", list[str])))
+        subjects = list(filter(is_wanted, self._subjects()))
         for subject in subjects:
             path = f"/subjects/{segment(subject)}/versions"
             numbers = self._find(f"{path}?deleted=true", list[Number]) or ()
             live = set(self._find(path, list[Number]) or ())  # second, or a version that is new would count as deleted
             for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
-            if (level := self._level(subject)) is not None:
-                settings.append(SubjectSettings(subject=subject, level=level))
-        if is_wanted is None and (level := self._level(GLOBAL)) not in (None, Level.BACKWARD):
-            settings.append(SubjectSettings(subject=GLOBAL, level=level))
+        owners = [subject for subject in subjects if _fault_of_name(subject) is None]
+        settings = [self._settings(subject) for subject in (owners if is_wanted else [GLOBAL, *owners])]
         waiting = [reference for schema in self._schemas.values() for reference in schema.source.references]
         for reference in waiting:
-            if (reference.subject, reference.version) not in self._versions:
-                waiting += self._add(reference.subject, reference.version, is_deleted=False).source.references
-        return RegistryCopy(schemas=[*self._schemas.values()], versions=[*self._versions.values()], settings=settings)
+            place = reference.subject, reference.version
+            if place not in self._versions and place not in self._left_out:
+                try:
+                    waiting += self._add(*place, is_deleted=False)
+                except RequestFailure as failure:
+                    if failure.status != HTTPStatus.NOT_FOUND:
+                        raise
+                    self._left_out[place] = "a schema refers to it, but that registry does not have it"
+        return RegistryCopy(
+            schemas=[*self._schemas.values()],
+            versions=[*self._versions.values()],
+            settings=[own for own in settings if own != SubjectSettings(subject=own.subject)],
+        )
+
+    def read_to_import(self, is_wanted: Callable[[str], object] | None) -> ForeignCopy:
+        """As `read`, with what the copy lacks. Its highest id also covers the subjects that are not wanted (C1)."""
+        copy = self.read(is_wanted)
+        subjects = {version.subject for version in copy.versions}
+        for subject in sorted(filter(is_wanted, subjects)) if is_wanted else [GLOBAL, *sorted(subjects)]:
+            if (mode := self._mode(subject)) not in (None, Mode.READWRITE):
+                self._unapplied_settings.setdefault(subject, []).append(f"the mode {mode}")
+        if is_wanted is not None:
+            for subject in filterfalse(is_wanted, self._subjects()):
+                self._note_ids_of(subject)
+        copy.highest_id = max(self._ids.values(), default=None)
+        return ForeignCopy(copy, self._left_out, self._unapplied_settings, self._ids)
 
     def other_levels(
         self, copy: RegistryCopy, is_wanted: Callable[[str], object] | None
@@ -105,34 +153,78 @@ class RegistryReader:
         """By subject of a copy that `read` has made: its own level here and that in the copy, if they differ."""
         wanted: dict[str, Level | None] = {GLOBAL: Level.BACKWARD} if is_wanted is None else {}
         wanted |= dict.fromkeys(filter(is_wanted, (version.subject for version in copy.versions)))
-        wanted |= {one.subject: one.level for one in copy.settings}
-        levels = {subject: (self._level(subject), level) for subject, level in wanted.items()}
+        wanted |= {own.subject: own.level for own in copy.settings if own.level is not None}
+        levels = {subject: (self._config(subject).compatibility_level, level) for subject, level in wanted.items()}
         return {subject: pair for subject, pair in levels.items() if pair[0] is not pair[1]}
 
-    def _add(self, subject: str, number: int, *, is_deleted: bool) -> StoredSchema:
-        found: _Version = self._get(f"/subjects/{segment(subject)}/versions/{number}?deleted=true", _Version)
-        if found.rule_set and any(found.rule_set.values()):
-            raise Failure(
-                f"version {number} of subject {subject!r} has rules, which Kraft does not apply: leave the subject "
-                "out with `kraft schema import --subjects`"
-            )
-        metadata = None if found.metadata == SchemaMetadata() else found.metadata
-        source = SchemaSource(
-            schema_type=found.schema_type, text=found.schema, references=found.references or (), metadata=metadata
-        )
-        schema = self._schemas[found.id] = StoredSchema(schema_id=found.id, guid=found.guid, source=source)
-        self._versions[subject, number] = StoredVersion(
-            subject=subject,
-            version=number,
-            schema_id=found.id,
-            created_ms=found.ts or 0,
-            is_deleted=is_deleted or bool(found.deleted),
-        )
-        return schema
+    def _subjects(self) -> list[str]:
+        return list(self._get("/subjects?deleted=true", list[str]))
 
-    def _level(self, subject: str) -> Level | None:
-        config: _Config | None = self._find("/config" if subject == GLOBAL else f"/config/{segment(subject)}", _Config)
-        return None if config is None else config.compatibility_level
+    def _version(self, subject: str, number: int) -> _Version:
+        version: _Version = self._get(f"/subjects/{segment(subject)}/versions/{number}?deleted=true", _Version)
+        self._ids[subject, number] = version.id
+        return version
+
+    def _note_ids_of(self, subject: str) -> None:
+        """A subject that the user may not read must not stop an import that does not want it."""
+        try:
+            for number in self._get(f"/subjects/{segment(subject)}/versions?deleted=true", list[Number]):
+                self._version(subject, number)
+        except RequestFailure as failure:
+            if failure.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                raise
+
+    def _add(self, subject: str, number: int, *, is_deleted: bool) -> tuple[SchemaReference, ...]:
+        """Add a version to the copy, or to those that are left out; returns its references."""
+        version = self._version(subject, number)
+        if (fault := _fault_of_name(subject)) is not None:
+            self._left_out[subject, number] = fault
+        elif version.rule_set and any(version.rule_set.values()):
+            self._left_out[subject, number] = "it has rules, which Kraft does not apply"
+        elif version.schema_type not in SCHEMA_TYPES:
+            self._left_out[subject, number] = f"it is of the type {version.schema_type}, which Kraft does not know"
+        else:
+            references = tuple(
+                structs.replace(reference, subject=reference.subject.removeprefix(DEFAULT_CONTEXT))
+                for reference in version.references or ()
+            )
+            metadata = None if version.metadata == SchemaMetadata() else version.metadata
+            source = SchemaSource(
+                schema_type=version.schema_type, text=version.schema, references=references, metadata=metadata
+            )
+            self._schemas[version.id] = StoredSchema(schema_id=version.id, guid=version.guid, source=source)
+            self._versions[subject, number] = StoredVersion(
+                subject=subject,
+                version=number,
+                schema_id=version.id,
+                created_ms=version.ts or 0,
+                is_deleted=is_deleted or bool(version.deleted),
+            )
+            return references
+        return ()
+
+    def _settings(self, subject: str) -> SubjectSettings:
+        """The registry's level is left out if it is the default, so that it does not count as set here."""
+        config = self._config(subject)
+        is_default = subject == GLOBAL and config.compatibility_level is Level.BACKWARD
+        level = None if is_default else config.compatibility_level
+        return SubjectSettings(subject=subject, level=level, normalize=config.normalize)
+
+    def _config(self, subject: str) -> _Config:
+        document = self._find(_path_of("/config", subject), dict[str, Any]) or {}
+        if names := unapplied_settings(document):
+            self._unapplied_settings[subject] = names
+        try:
+            return msgspec.convert(document, _Config)
+        except msgspec.ValidationError as error:
+            raise Failure(f"{self._client.server} does not answer /config as a schema registry does: {error}") from None
+
+    def _mode(self, subject: str) -> str | None:
+        """Modes are only named, so a registry that lacks them, or hides them from the user, is no reason to stop."""
+        with suppress(RequestFailure):
+            answer: _Mode = self._get(_path_of("/mode", subject), _Mode)
+            return answer.mode
+        return None
 
     def _find(self, path: str, kind: Any) -> Any:
         try:
@@ -148,6 +240,20 @@ class RegistryReader:
             return msgspec.json.decode(answer.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Failure(f"{self._client.server} does not answer {path} as a schema registry does: {error}") from None
+
+
+def _path_of(route: str, subject: str) -> str:
+    return route if subject == GLOBAL else f"{route}/{segment(subject)}"
+
+
+def _fault_of_name(subject: str) -> str | None:
+    if subject.startswith(":."):
+        return "it is in a context, and Kraft has only the default one"
+    try:
+        subject_named(subject)
+    except RegistryError as error:
+        return error.message
+    return None
 
 
 def read_schemas_of(client: HttpClient, topics: Collection[str]) -> RegistryCopy:

@@ -4,6 +4,7 @@ from functools import cached_property
 from typing import Any, Self
 
 from schemas.errors import invalid_schema
+from schemas.formats.avro_normal_form import normal_form
 from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
 from schemas.formats.avro_values import JsonConverter, to_json
@@ -31,6 +32,9 @@ class AvroSchema(ParsedSchema):
     def check_new(self) -> None:
         if self._odd_names:
             raise invalid_schema(f"{quote(self._odd_names[0])} is no name: use letters, _, and digits after the first")
+
+    def normal_form(self) -> bytes:
+        return normal_form(self._type)
 
     def problems_reading(self, writer: Self) -> list[str]:
         from schemas.formats.avro_compatibility import problems_between  # noqa: PLC0415 - only registrations need it

@@ -13,7 +13,7 @@ from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.formats.json_compatibility import problems_between
 from schemas.formats.json_documents import BASE, JsonDocuments
 from schemas.formats.json_shapes import Shapes
-from schemas.formats.parsed import ParsedSchema, canonical_json, parse_value
+from schemas.formats.parsed import ParsedSchema, canonical_json, parse_value, with_whole_numbers
 from schemas.model import Definition
 
 _VALIDATORS: Final = {
@@ -42,6 +42,9 @@ class JsonSchema(ParsedSchema):
             raise invalid_schema(f"#{shorten(place)}: {_reason(error.message)}") from None
         except (ValueError, jsonschema_rs.ReferencingError) as error:
             raise invalid_schema(_reason(str(error))) from None
+
+    def normal_form(self) -> bytes:
+        return canonical_json(with_whole_numbers(self._documents.root))
 
     def problems_reading(self, writer: Self) -> list[str]:
         return problems_between(self._shapes.of(self._documents.root), writer._shapes.of(writer._documents.root))

@@ -17,12 +17,16 @@ class ParsedSchema(ABC):
     """
 
     canonical: bytes
-    """Equal for all spellings of the schema, without what it refers to."""
+    """The schema without what it refers to, in one spelling. It must never change: stored fingerprints have it."""
     text: str
     descriptor = b""
 
     def check_new(self) -> None:  # noqa: B027 - most formats have no such faults
         """Refuse faults that do not prevent reading. An import keeps schemas that have them."""
+
+    @abstractmethod
+    def normal_form(self) -> bytes:
+        """Return what is equal also for the spellings that clients' libraries print. It is never stored."""
 
     @abstractmethod
     def problems_reading(self, writer: Self) -> list[str]:
@@ -83,6 +87,15 @@ def parse_value(document: bytes, parse_float: Callable[[str], float] = float) ->
 
 def canonical_json(document: Any) -> bytes:
     return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+
+
+def with_whole_numbers(document: Any) -> Any:
+    """Return the document with `1` for `1.0`, as JavaScript and Go print it."""
+    if isinstance(document, dict):
+        return {key: with_whole_numbers(value) for key, value in document.items()}
+    if isinstance(document, list):
+        return [with_whole_numbers(item) for item in document]
+    return int(document) if isinstance(document, float) and document.is_integer() else document
 
 
 def compact_json(value: Any) -> bytes:

@@ -7,14 +7,14 @@ indexes of its message; JSON is written as the first message of the file.
 import base64
 import binascii
 import re
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, Self
 
 from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
-from schemas.errors import MismatchError, invalid_schema, shorten
+from schemas.errors import MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema, WrittenNumber, compact_json, parse_value
 from schemas.formats.protobuf_compatibility import Types, problems_between
 from schemas.formats.protobuf_files import (
@@ -26,6 +26,7 @@ from schemas.formats.protobuf_files import (
     messages_in,
     with_built_in,
 )
+from schemas.formats.protobuf_normal_form import normal_form
 from schemas.formats.protobuf_printer import print_file
 from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
 
@@ -33,6 +34,8 @@ OWN_NAME: Final = "registered schema.proto"
 FIRST_MESSAGE: Final = b"\0"
 _MAP_ENTRY: Final = re.compile(r"\boption\s+map_entry\s*=\s*true\s*;")
 _MAP_ENTRY_MARK: Final = "this_is_a_map_entry"
+_OPTION_OF_CONFLUENT: Final = re.compile(r"\((confluent\.\w+_meta)\)")
+_BARE_DEFAULT_OF_BYTES: Final = re.compile(r"(\bbytes \w+ = \d+ \[[^;]*?\bdefault = )([^\"'\n,\]]*)(?=[\n,\]])")
 
 
 class ProtobufSchema(ParsedSchema):
@@ -51,6 +54,13 @@ class ProtobufSchema(ParsedSchema):
     @cached_property
     def canonical(self) -> bytes:  # type: ignore[override]  # only a registration needs it
         return canonical_form(self._file)
+
+    def normal_form(self) -> bytes:
+        try:
+            pool = self._pool
+        except RegistryError:  # an import keeps such a schema
+            pool = _pool_with({})
+        return normal_form(self.canonical, partial(_read_options, pool))
 
     def _load(self, source: SchemaFile) -> tuple[File, str]:
         """Return the compiled file and its text; adds the built-in files that it imports to `_imports`."""
@@ -71,19 +81,8 @@ class ProtobufSchema(ParsedSchema):
         if file.extension or any(message.extension for message in messages_in(file)):  # it may use its own options
             file.name = OWN_NAME
             pool = _pool_with({**self._imports, OWN_NAME: file})
-
-        def read_options(options: Any) -> Any:
-            try:
-                kind = pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
-            except KeyError:
-                return options
-            for extension in pool.FindAllExtensions(kind):
-                if extension.message_type is not None:
-                    message_factory.GetMessageClass(extension.message_type)
-            return message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
-
         try:
-            return print_file(file, read_options)
+            return print_file(file, partial(_read_options, pool))
         except (LookupError, ValueError, DecodeError) as error:
             raise invalid_schema(f"the descriptor is inconsistent: {shorten(str(error))}") from None
 
@@ -93,7 +92,12 @@ class ProtobufSchema(ParsedSchema):
             text += f'\nimport "{META}";'
         text = _MAP_ENTRY.sub(f'reserved "{_MAP_ENTRY_MARK}";', text)
         with_built_in(built_in_names(text), self._compiler, self._imports)
-        file = self._compiler(text, list(self._imports.values()))
+        try:
+            file = self._compiler(text, list(self._imports.values()))
+        except RegistryError:
+            if (mended := _mend_print_of_java(text)) == text:
+                raise
+            file = self._compiler(mended, list(self._imports.values()))
         for message in messages_in(file):
             if _MAP_ENTRY_MARK in message.reserved_name:
                 message.reserved_name.remove(_MAP_ENTRY_MARK)
@@ -167,6 +171,15 @@ class ProtobufSchema(ParsedSchema):
         return message
 
 
+def _mend_print_of_java(text: str) -> str:
+    """Mend what Java's printer writes and protoc refuses.
+
+    It writes the default of `bytes` without quotes. It also writes Confluent's options without a leading dot, so in a
+    package like `io.confluent.shop` protoc looks for them in `io.confluent`.
+    """
+    return _BARE_DEFAULT_OF_BYTES.sub(r'\1"\2"', _OPTION_OF_CONFLUENT.sub(r"(.\1)", text))
+
+
 def _parse_descriptor(data: bytes) -> File:
     try:
         return FileDescriptorProto.FromString(data)
@@ -182,6 +195,18 @@ def _pool_with(files: dict[str, File]) -> Any:
         except TypeError as error:
             raise invalid_schema(f"{shorten(name)}: {shorten(str(error), 400)}") from None
     return pool
+
+
+def _read_options(pool: Any, options: Any) -> Any:
+    """Parse a message of options again, with the custom options that the pool declares."""
+    try:
+        kind = pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
+    except KeyError:
+        return options
+    for extension in pool.FindAllExtensions(kind):
+        if extension.message_type is not None:
+            message_factory.GetMessageClass(extension.message_type)
+    return message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
 
 
 def _read_index(payload: bytes, start: int) -> tuple[int, int]:

@@ -111,6 +111,12 @@ def java_applications() -> list[str]:
     return [*JAVA, "-Xmx512m", "-cp", f"{folder / 'lib/*'}:{folder}"]
 
 
+def java_printers() -> list[str]:
+    """The command that prints schemas again with Java's libraries for Avro and Protobuf."""
+    folder = _installed("java-printers", ["pom.xml", "Reprint.java"], _maven_copy, needs=("java", "javac", "mvn"))
+    return [*JAVA, "-Xmx256m", "-cp", f"{folder / 'lib/*'}:{folder}", "Reprint"]
+
+
 def kafka_servers() -> list[str]:
     """Java with the class path of Kafka's broker and MirrorMaker 2."""
     folder = _installed("kafka-servers", ["pom.xml"], _maven_jars, needs=("java", "mvn"))

@@ -60,7 +60,7 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     text = proto(
         '// import "none.proto";\nmessage Order { Money price = 1; }', "shop/money.proto", "google/type/date.proto"
     )
-    await kraft(source, "schema", "check", "t-value", save(tmp_path / "shop/order.proto", text), code=3)
+    await kraft(source, "schema", "check", "t-value", save(tmp_path / "shop/order.proto", text))
     await kraft(source, "schema", "register", "t-value", "shop/order.proto")
     assert ["shop/money.proto", "t-value"] == await source.ok("GET", "/subjects")
     await source.cluster.create("t")
@@ -96,6 +96,61 @@ async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(k
         "b", plain, "PROTOBUF", references=built_in
     )
     assert 422 == (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status
+
+
+async def test_check_and_register_agree_when_imported_files_change_too(kraft, source, tmp_path):
+    async def both(common, fields, *, code):
+        save(tmp_path / "common.proto", proto(common))
+        order = save(tmp_path / "order.proto", proto(f"message Order {{ {fields} }}", "middle.proto"))
+        before = await source.ok("GET", "/schemas")
+        await kraft(source, "schema", "check", "s", order, code=code)
+        assert before == await source.ok("GET", "/schemas")
+        await kraft(source, "schema", "register", "s", order, code=code)
+
+    save(tmp_path / "middle.proto", proto('import public "common.proto";'))
+    state, address = "enum State { NEW = 0; }", "message Address {}"
+    await both(state, "State state = 1;", code=0)
+    await both(state + address, "State state = 1; Address to = 2;", code=0)
+    await both(state, "State state = 1; Address to = 2;", code=1)
+    await both(address, "State state = 1; Address to = 2;", code=1)
+    await source.ok("PUT", "/mode/s", json={"mode": "READONLY"})
+    await both(state + address, "State state = 1; Address to = 2;", code=0)
+    await both(state + address, "State state = 1; Address to = 2; int32 count = 3;", code=1)
+
+
+async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_skips(kraft, target):
+    odd = {"schemaType": "PROTOBUF", "schema": proto("message A { int32 a = 1 [(private) = true]; }")}
+    uses_ruled = {"schema": '"Order"', "references": [{"name": "Order", "subject": "ruled", "version": 1}]}
+    versions = {
+        "good": {"id": 1, "schema": '"string"'},
+        "odd": {"id": 2, **odd},
+        ":.test:good": {"id": 1, "schema": '"int"'},
+        "ruled": {"id": 3, "schema": text_of(ORDER), "ruleSet": {"domainRules": [{"name": "a"}]}},
+        "user": {"id": 9, **uses_ruled},
+    }
+    answers = {
+        "/subjects": list(versions),
+        "/config": {"compatibilityLevel": "BACKWARD", "normalize": True, "validateFields": False},
+        "/config/good": {"compatibilityLevel": "FULL", "compatibilityGroup": "major"},
+        "/mode/good": {"mode": "READONLY"},
+        **{f"/subjects/{subject}/versions": [1] for subject in versions},
+        **{f"/subjects/{subject}/versions/1": version for subject, version in versions.items()},
+    }
+
+    async def answer(request):
+        missing = {"error_code": 40401, "message": "not found"}
+        return web.json_response(answers.get(request.path, missing), status=200 if request.path in answers else 404)
+
+    async with RawTestServer(answer) as server:
+        arguments = ("schema", "import", "--from", f"http://127.0.0.1:{server.port}")
+        await kraft(target, *arguments, "--subjects", "good")
+        assert 10 == await target.register("own", "long")
+        done = await kraft(target, *arguments, code=1)
+    assert [":.test:good", "odd", "ruled", "user"] == re.findall(r"Version 1 of (\S+) is left out", done.err)
+    assert ["1"] == re.findall(r"Its id (\d+) is in use here", done.err)
+    assert "settings of good are not taken over: compatibilityGroup, the mode READONLY." in done.err
+    assert ["good", "own"] == await target.ok("GET", "/subjects")
+    assert {"compatibilityLevel": "BACKWARD", "normalize": True} == await target.ok("GET", "/config")
 
 
 async def fill(api):

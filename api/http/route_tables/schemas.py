@@ -85,7 +85,7 @@ def _versions() -> list[Route]:
 
 
 def _changes() -> list[Route]:
-    check = {"query": subjects.CheckQuery, **_TAKES_SCHEMA}
+    check = {"query": subjects.CheckQuery, **_TAKES_SCHEMA, "body": bodies.CheckSchemaRequest}
     return [
         _route(f"POST {SUBJECT}/versions", subjects.register, REGISTER_SCHEMA, "registerSchema",
                "Register a schema as the next version of a subject.", bodies.RegisteredSchema, query=bodies.SchemaQuery,

@@ -14,8 +14,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import LenientQuery
 from schemas.errors import Code, RegistryError, invalid_schema, shorten
+from schemas.metadata_rules import in_one_spelling
 from schemas.model import (
     NUMBER_MAX,
+    REFERENCES_MAX,
     SCHEMA_TYPES,
     Level,
     Mode,
@@ -67,6 +69,7 @@ class RegisterSchemaRequest(Struct, rename="camel", kw_only=True):
     """`AVRO` (the default), `JSON` or `PROTOBUF`."""
     references: References | None = None
     metadata: SchemaMetadata | None = None
+    """Without it, a new version has that of the last one; `{}` gives it none."""
     version: OptionalNumber | None = None
     """The number that the new version must get."""
     id: OptionalNumber | None = None
@@ -81,33 +84,43 @@ class RegisterSchemaRequest(Struct, rename="camel", kw_only=True):
         references = tuple(
             SchemaReference(one.name, subject_named(one.subject), one.version) for one in self.references or ()
         )
-        given = self.metadata or SchemaMetadata()
-        metadata = SchemaMetadata(
-            {place: tuple(sorted(tags)) for place, tags in (given.tags or {}).items()} or None,
-            given.properties or None,
-            tuple(sorted(given.sensitive or ())) or None,
-        )
-        return SchemaSource(
-            schema_type=kind,
-            text=self.schema,
-            references=references,
-            metadata=None if metadata == SchemaMetadata() else metadata,
-        )
+        metadata = in_one_spelling(self.metadata)
+        return SchemaSource(schema_type=kind, text=self.schema, references=references, metadata=metadata)
+
+    @property
+    def has_empty_metadata(self) -> bool:
+        return self.metadata is not None and in_one_spelling(self.metadata) is None
+
+
+class DraftSchema(Struct, kw_only=True):
+    """A schema that would be registered before the one that is checked, and that has the same type."""
+
+    subject: str
+    schema: str
+    references: Annotated[tuple[SchemaReference, ...], Meta(max_length=REFERENCES_MAX)] = ()
+
+
+class CheckSchemaRequest(RegisterSchemaRequest, rename="camel", kw_only=True):
+    """A schema to check."""
+
+    drafts: Annotated[tuple[DraftSchema, ...], Meta(max_length=REFERENCES_MAX)] = ()
+    """Only in Kraft: a reference to the version -1 of a draft's subject means that draft."""
+
+    def draft_sources(self) -> dict[str, SchemaSource]:
+        return {
+            subject_named(draft.subject): RegisterSchemaRequest(
+                schema=draft.schema, schema_type=self.schema_type, references=draft.references
+            ).source()
+            for draft in self.drafts
+        }
 
 
 class Unsupported(Struct, rename="camel"):
-    """The fields of schemas and of settings whose effect this registry does not have."""
+    """The fields of schemas whose effect this registry does not have."""
 
     rule_set: Any = None
     schema_tags_to_add: Any = None
     schema_tags_to_remove: Any = None
-    alias: Any = None
-    compatibility_group: Any = None
-    default_metadata: Any = None
-    override_metadata: Any = None
-    default_rule_set: Any = None
-    override_rule_set: Any = None
-    validate_fields: Any = None
 
     def refuse(self) -> None:
         for name, sent in zip(self.__struct_fields__, self.__struct_encode_fields__, strict=True):
@@ -186,14 +199,19 @@ class LevelUpdate(Struct, rename="camel"):
     """`NONE`, `BACKWARD`, `FORWARD` or `FULL`; the last three also with `_TRANSITIVE`."""
     compatibility_level: str | None = None
     """The same, as the answers name it."""
+    normalize: bool | None = None
+    """It is only stored: all spellings of a schema are the same one, whatever it says."""
 
 
 class UpdatedLevel(Answer):
-    compatibility: Level
+    compatibility: Level | UnsetType = UNSET
+    normalize: bool | UnsetType = UNSET
 
 
 class CurrentLevel(Answer, rename="camel"):
-    compatibility_level: Level
+    compatibility_level: Level | UnsetType = UNSET
+    """Missing only for a subject that has set nothing but `normalize`."""
+    normalize: bool | UnsetType = UNSET
 
 
 class ModeUpdate(Struct):

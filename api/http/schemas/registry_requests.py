@@ -19,17 +19,19 @@ from api.http.routing.context import context_of
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import path_text
 from api.http.routing.route import Handler
-from api.http.schemas.bodies import Unsupported
+from api.http.schemas.bodies import LevelUpdate, Unsupported
 from broker.access.changes import Fields, log_change
 from broker.calls.messages import Answer, BrokerCall
 from broker.schemas.client import SchemaClient
 from schemas.errors import Code, RegistryError, shorten
+from schemas.foreign_settings import unapplied_settings
 from schemas.model import LATEST, NUMBER_MAX
 from schemas.subjects import subject_named
 from wire.errors import RefusedError
 
 T = TypeVar("T")
 _unsupported: Final = msgspec.json.Decoder(Unsupported)
+_any_object: Final = msgspec.json.Decoder(dict[str, Any])
 
 
 def registry_route(handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> Handler:
@@ -73,6 +75,16 @@ async def body_of(request: web.Request, kind: type[T]) -> T:
     body = await read_body(request, context_of(request).settings)
     parsed = await parse_json_body(request, kind, body)
     (await json_guard.decode(_unsupported, body)).refuse()
+    return parsed
+
+
+async def config_of(request: web.Request) -> LevelUpdate:
+    """Parse the body of `PUT /config`, and refuse it if it has settings that this registry would not honour."""
+    body = await read_body(request, context_of(request).settings)
+    parsed = await parse_json_body(request, LevelUpdate, body)
+    if names := unapplied_settings(await json_guard.decode(_any_object, body)):
+        message = f"this registry does not apply {shorten(', '.join(names))}: send only compatibility and normalize"
+        raise RegistryError(Code.NOT_PERMITTED, message)
     return parsed
 
 

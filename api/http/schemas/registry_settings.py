@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Final, TypeVar
 
 from aiohttp import web
-from msgspec import field
+from msgspec import UNSET, field
 
 from api.http.access.needs import ALTER_CONFIGS
 from api.http.access.rights import client_rights
@@ -16,10 +16,11 @@ from api.http.protocol.query import LenientQuery
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
-from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
-from api.http.schemas.registry_requests import ask, audited_change, body_of, subject_in
+from api.http.schemas.bodies import CurrentLevel, CurrentMode, ModeUpdate, UpdatedLevel
+from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, subject_in
 from broker.schemas import calls
 from metadata.access.acls import CLUSTER_NAME
+from metadata.image import SAFEGUARDS_METADATA_VERSION
 from schemas.errors import Code, RegistryError, shorten
 from schemas.model import GLOBAL, Level, Mode, SubjectSettings
 from schemas.registry import subject_not_found
@@ -77,12 +78,17 @@ async def _settings(request: web.Request) -> SubjectSettings:
     return in_force if subject == GLOBAL or query_of(request, SettingQuery).default_to_global else own
 
 
+def _config_reply(settings: SubjectSettings) -> web.Response:
+    normalize = UNSET if settings.normalize is None else settings.normalize
+    return json_reply(CurrentLevel(compatibility_level=settings.level or UNSET, normalize=normalize))
+
+
 async def get_level(request: web.Request) -> web.Response:
     settings = await _settings(request)
-    if settings.level is None:
+    if settings.level is None and settings.normalize is None:
         message = f"Subject {settings.subject!r} does not have subject-level compatibility configured"
         raise RegistryError(Code.NO_LEVEL, message)
-    return json_reply(CurrentLevel(compatibility_level=settings.level))
+    return _config_reply(settings)
 
 
 async def get_mode(request: web.Request) -> web.Response:
@@ -93,11 +99,24 @@ async def get_mode(request: web.Request) -> web.Response:
 
 
 async def put_level(request: web.Request) -> web.Response:
-    subject, body = _subject(request), await body_of(request, LevelUpdate)
-    level = _choice(Level, body.compatibility or body.compatibility_level, Code.INVALID_LEVEL, "compatibility level")
-    with audited_change("set schema compatibility", subject=subject, compatibility=level.value):
-        await ask(request, calls.SetSubjectLevel(subject, level))
-    return json_reply(UpdatedLevel(compatibility=level))
+    """Changes the settings that the body names, and answers with them."""
+    subject, body, updated = _subject(request), await config_of(request), UpdatedLevel()
+    if (text := body.compatibility or body.compatibility_level) or body.normalize is None:
+        level = _choice(Level, text, Code.INVALID_LEVEL, "compatibility level")
+        with audited_change("set schema compatibility", subject=subject, compatibility=level.value):
+            await ask(request, calls.SetSubjectLevel(subject, level))
+        updated.compatibility = level
+    if body.normalize is not None:
+        await _set_normalize(request, subject, normalize=body.normalize)
+        updated.normalize = body.normalize
+    return json_reply(updated)
+
+
+async def _set_normalize(request: web.Request, subject: str, *, normalize: bool | None) -> None:
+    """A coordinator of an older release can't store the setting. It has no effect, so the request need not fail."""
+    if context_of(request).node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+        with audited_change("set schema normalization", subject=subject, normalize=normalize):
+            await ask(request, calls.SetSubjectNormalize(subject, normalize))
 
 
 async def put_mode(request: web.Request) -> web.Response:
@@ -111,16 +130,17 @@ async def put_mode(request: web.Request) -> web.Response:
 
 
 async def delete_level(request: web.Request) -> web.Response:
-    """Answers with the former level."""
+    """Removes the level and `normalize`, and answers with their former values."""
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
     if own.level is not None:
         with audited_change("set schema compatibility", subject=subject, compatibility=None):
             await ask(request, calls.SetSubjectLevel(subject, None))
-    elif subject != GLOBAL:
+    if own.normalize is not None:
+        await _set_normalize(request, subject, normalize=None)
+    if own.level is None and own.normalize is None and subject != GLOBAL:
         raise subject_not_found(subject)
-    assert in_force.level is not None
-    return json_reply(CurrentLevel(compatibility_level=in_force.level))
+    return _config_reply(in_force)
 
 
 async def delete_mode(request: web.Request) -> web.Response:

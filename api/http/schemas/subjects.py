@@ -11,6 +11,7 @@ from api.http.protocol.query import LenientQuery
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.routing.declared_input import query_of
 from api.http.schemas.bodies import (
+    CheckSchemaRequest,
     CompatibilityCheck,
     DeletedQuery,
     PageQuery,
@@ -123,28 +124,27 @@ async def list_referring_ids(request: web.Request) -> web.Response:
     return json_reply(query.page_of(sorted({one.schema_id for one in versions if one.subject in visible})))
 
 
-async def _source_in(request: web.Request) -> tuple[SchemaSource, RegisterSchemaRequest]:
-    body = await body_of(request, RegisterSchemaRequest)
-    source = body.source()
+async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSource:
     check_source(source)
     await check_references(registry_of(request), source)
-    return source, body
+    return source
 
 
 async def look_up(request: web.Request) -> web.Response:
     query, subject = query_of(request, VersionQuery), subject_in(request)
-    source, _ = await _source_in(request)
+    source = await _check_given(request, (await body_of(request, RegisterSchemaRequest)).source())
     return _reply(await ask(request, calls.LookUpSchema(subject, source, query.deleted)), query.format)
 
 
 async def register(request: web.Request) -> web.Response:
     query, subject = query_of(request, SchemaQuery), subject_in(request)
-    source, body = await _source_in(request)
+    body = await body_of(request, RegisterSchemaRequest)
+    source = await _check_given(request, body.source())
     version, schema_id = (number if number and number > 0 else None for number in (body.version, body.id))
     if schema_id is not None:
         client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)
     guid = None if schema_id is None or body.guid is None else str(body.guid)
-    call = calls.RegisterSchema(subject, source, version, schema_id, guid)
+    call = calls.RegisterSchema(subject, source, version, schema_id, guid, body.has_empty_metadata)
     return _reply(await register_audited(registry_of(request), call), query.format)
 
 
@@ -164,8 +164,10 @@ async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> 
 async def check(request: web.Request) -> web.Response:
     query, subject = query_of(request, CheckQuery), subject_in(request)
     version = version_in(request) if "version" in request.match_info else None
-    source, _ = await _source_in(request)
-    problems = await ask(request, calls.CheckSchema(subject, source, version))
+    body = await body_of(request, CheckSchemaRequest)
+    source = await _check_given(request, body.source())
+    drafts = {name: await _check_given(request, draft) for name, draft in body.draft_sources().items()}
+    problems = await ask(request, calls.CheckSchema(subject, source, version, body.has_empty_metadata, drafts))
     return json_reply(CompatibilityCheck(is_compatible=not problems, messages=problems if query.verbose else []))
 
 

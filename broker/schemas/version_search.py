@@ -1,0 +1,124 @@
+"""Finds the versions of a subject that a client means, also if the client spells the schema in its own way.
+
+Kafka Connect, for example, fetches a schema by its id, prints it with Java's libraries, and asks for the version of
+that text. A fingerprint does not cover such spellings, and can't be changed, because ids and GUIDs depend on it (C1).
+So if no fingerprint matches, the search compares normal forms. These are computed when they are first needed and are
+kept only in memory, so a later release may make them cover more spellings.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from msgspec import structs
+
+from broker.schemas.jobs import Normalise
+from broker.schemas.worker_process import WorkerProcess
+from schemas.errors import Code, RegistryError
+from schemas.metadata_rules import metadata_distance
+from schemas.model import SchemaMetadata, SchemaReference, SchemaSource, StoredSchema, StoredVersion, fingerprint_of
+from schemas.registry import Registry
+
+SEARCHED_VERSIONS_MAX: Final = 1_000
+"""A new coordinator must parse each searched version once, so older versions are found only by their fingerprints."""
+UNSTORED_DIGESTS_MAX: Final = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class AnalysedSchema:
+    """A client's schema, after the worker has parsed it."""
+
+    source: SchemaSource
+    """As it would be stored."""
+    digest: bytes
+    """Of the canonical form."""
+    referenced: Sequence[bytes]
+    """The fingerprint of each reference."""
+
+    @property
+    def fingerprint(self) -> bytes:
+        return fingerprint_of(self.source, self.digest, self.referenced)
+
+    def with_metadata(self, metadata: SchemaMetadata | None) -> "AnalysedSchema":
+        return AnalysedSchema(structs.replace(self.source, metadata=metadata), self.digest, self.referenced)
+
+    def is_spelled_as(self, stored: StoredSchema) -> bool:
+        """Whether the two schemas differ in their metadata at most."""
+        return self.with_metadata(stored.source.metadata).fingerprint == stored.fingerprint
+
+
+class VersionSearch:
+    """Belongs to one coordinator, and is used on the node's loop."""
+
+    def __init__(self, registry: Registry, worker: WorkerProcess) -> None:
+        self._registry = registry
+        self._worker = worker
+        self._normal_digests: dict[bytes, bytes] = {}
+        """By fingerprint."""
+
+    async def find(
+        self,
+        subject: str,
+        schema: AnalysedSchema,
+        is_meant: Callable[[StoredVersion], bool] = lambda _: True,
+        *,
+        deleted: bool = False,
+        has_empty_metadata: bool = False,
+    ) -> StoredVersion | None:
+        """Return the version that matches the schema best, of those that are meant. `deleted`: or a soft-deleted one.
+
+        A version with the schema's fingerprint always wins.
+        """
+        for version in self._registry.versions_of(subject, schema.fingerprint):
+            if (deleted or not version.is_deleted) and is_meant(version):
+                return version
+        if not (candidates := self._candidates(subject, schema.source, deleted=deleted)):
+            return None
+        for _, stored in candidates:
+            await self._normal_digest(stored.source, stored.fingerprint)
+        digest = await self._normal_digest(schema.source, schema.fingerprint)
+        sent = SchemaMetadata() if has_empty_metadata else schema.source.metadata
+        # The subject may have changed while the worker ran, so its versions are listed again.
+        ranks = {
+            version: (version.is_deleted, distance, not schema.is_spelled_as(stored), -version.version)
+            for version, stored in self._candidates(subject, schema.source, deleted=deleted)
+            if self._normal_digests.get(stored.fingerprint) == digest
+            and (distance := metadata_distance(self._registry, version, sent)) is not None
+            and is_meant(version)
+        }
+        return min(ranks, key=ranks.__getitem__, default=None)
+
+    def _candidates(
+        self, subject: str, source: SchemaSource, *, deleted: bool
+    ) -> list[tuple[StoredVersion, StoredSchema]]:
+        references = _used_references(source)
+        # A class that is generated from Avro has the types of all references written out.
+        takes_any_references = source.schema_type == "AVRO" and not references
+        return [
+            (version, stored)
+            for version in islice(self._registry.newest_first(subject, deleted=deleted), SEARCHED_VERSIONS_MAX)
+            if (stored := self._registry.schemas.get(version.schema_id)) is not None
+            and stored.source.schema_type == source.schema_type
+            and (takes_any_references or _used_references(stored.source) == references)
+        ]
+
+    async def _normal_digest(self, source: SchemaSource, fingerprint: bytes) -> bytes:
+        if (digest := self._normal_digests.get(fingerprint)) is not None:
+            return digest
+        try:
+            digest = await self._worker.run(Normalise(self._registry.definition_of(source)))
+        except RegistryError as error:
+            if error.code is not Code.INVALID_SCHEMA:
+                raise
+            digest = fingerprint  # a version that can't be parsed matches no other, and must not block its subject
+        if len(self._normal_digests) > len(self._registry.schemas) + UNSTORED_DIGESTS_MAX:
+            self._normal_digests = {
+                key: kept for key, kept in self._normal_digests.items() if self._registry.id_with(key) is not None
+            }
+        self._normal_digests[fingerprint] = digest
+        return digest
+
+
+def _used_references(source: SchemaSource) -> set[SchemaReference]:
+    return set(filter(source.uses, source.references))
