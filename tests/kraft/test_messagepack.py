@@ -20,7 +20,7 @@ ONE = UUID(int=1)
     [
         (
             encode_frame(FrameKind.HELLO, Hello("kraft-peer", 1, 1, "c", 1, ONE.bytes, (1, 2, 3)))[FRAME_HEADER_BYTES:],
-            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3], None],
+            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3], None, None],
         ),
         (encode_frame(FrameKind.REQUEST, Request(9, 0, b"\xff"))[FRAME_HEADER_BYTES:], [9, 0, b"\xff"]),
         (log_fetch.encode(log_fetch.FetchLog(7, 500)), [1, 7, 500, [0, 0]]),

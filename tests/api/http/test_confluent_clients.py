@@ -18,7 +18,7 @@ async def test_assignments_by_partition(two_nodes):
     partitions = (await two_nodes("GET", f"{TOPICS}/t/partitions")).body["data"]
     assert [[1, 2], [2, 1]] == [partition["replica_ids"] for partition in partitions]
     for wrong, said in (
-        ({"1": [1]}, "every partition_id from 0 up once"),
+        ({"1": [1]}, "every partition from 0 up, each once"),
         ({"x": [1]}, "each name in replicas_assignments must be an integer, not a string"),
         ({"0": 1}, "must be an array, not an integer"),
         (7, "replicas_assignments must be an object or an array or null"),

@@ -211,13 +211,13 @@ async def test_a_poll_waits_for_other_partitions_after_it_has_named_the_one_that
 async def test_a_damaged_range_is_named_while_other_partitions_are_read(api, monkeypatch):
     """If only polls without any record reported errors, a single blocked partition would go unnoticed."""
     await api.produce("t", 0, "a")
-    pull, lost = instance_records.pull, TopicPartition("t", 1)
+    pull, lost = instance_records._pull, TopicPartition("t", 1)
 
-    async def pull_damaged(context, positions, *arguments):
-        found = await pull(context, positions, *arguments)
+    async def pull_damaged(context, positions, *arguments, **options):
+        found = await pull(context, positions, *arguments, **options)
         return found | ({lost: damaged_range_error("gone", 0, 5)} if positions.get(lost) == 0 else {})
 
-    monkeypatch.setattr(instance_records, "pull", pull_damaged)
+    monkeypatch.setattr(instance_records, "_pull", pull_damaged)
     client = await Client(api, nodes=(1,)).make(["t"])
     refused = await client("GET", "/records?timeout=30000")
     assert (500, 50002, 1, 5) == (
