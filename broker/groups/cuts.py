@@ -94,6 +94,9 @@ class Cuts:
             # The consumers have not given up their positions yet, so the new commit is as outdated as the old one.
             return new._replace(cut_epoch=old.cut_epoch)
         new = new._replace(cut_epoch=cut_epochs[-1])
+        if topic.before_forks(partition.partition, new.leader_epoch, new.offset) < new.offset:
+            # A take-over has put records with earlier leader epochs behind its cut. Their readers are up to date.
+            return new
         # A consumer outside of a group's membership can't be made to give up its position. But if it names the leader
         # epoch of its last record, that shows whether the position is from before the cut.
         cut = None if new.leader_epoch < 0 else self.first_after(partition, new.leader_epoch)

@@ -1,7 +1,7 @@
 """A commit from before a cut of its log moves back to the cut, once, and no other commit moves (G4)."""
 
 import pytest
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from broker.groups.cuts import STALE_POSITIONS_MS, Cut, Move
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
@@ -15,9 +15,9 @@ T0 = TopicPartition("t", 0)
 PRODUCER = Producer(7, 0)
 
 
-def cut(group: Conversation, *leader_epochs: int) -> None:
+def cut(group: Conversation, *leader_epochs: int, forks=UNSET) -> None:
     """Let the metadata know these cuts of t-0."""
-    topic = structs.replace(group.image.topic("t"), cut_epochs={0: leader_epochs})
+    topic = structs.replace(group.image.topic("t"), cut_epochs={0: leader_epochs}, forks=forks)
     group.image = structs.replace(group.image, topics={**group.image.topics, topic.topic_id: topic})
 
 
@@ -99,6 +99,17 @@ def test_g4_a_consumer_without_membership_is_known_by_the_epoch_of_its_last_reco
     group.wait(STALE_POSITIONS_MS)
     commit(group, CommittedOffset(80, 0))  # a client that never changes the epoch
     assert 80 == group.offset()
+
+
+@pytest.mark.parametrize("cut_epochs", [(5,), (3, 5)], ids=["take-over", "recovery and take-over"])
+def test_g4_a_reader_of_the_records_that_a_take_over_has_brought_is_not_moved_again(cut_epochs):
+    group = Conversation()
+    commit(group, CommittedOffset(60, leader_epoch=2))
+    cut(group, *cut_epochs, forks={0: ((5, 20),)})
+    answer(group, dict.fromkeys(cut_epochs, 20))
+    assert 20 == group.offset()
+    commit(group, CommittedOffset(50, leader_epoch=2))  # the store's records keep their leader epochs
+    assert 50 == group.offset()
 
 
 @pytest.mark.parametrize(("commits", "expected"), [(True, 20), (False, 10)])
