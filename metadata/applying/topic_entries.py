@@ -22,9 +22,9 @@ from metadata.commands import (
     PartitionAssignment,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import Image, Partition, Topic
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Partition, Topic
 from metadata.topic_configs import MIN_IN_SYNC
-from metadata.topic_names import check_name_is_free
+from metadata.topic_names import OFFSETS_TOPIC, check_name_is_free
 from wire.errors import ErrorCode, RefusedError
 
 _K = TypeVar("_K")
@@ -50,6 +50,8 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
         topic_ids={**image.topic_ids, topic.name: topic.topic_id},
         dotted_names={**dotted, topic.name.replace(".", "_"): topic.name} if "." in topic.name else dotted,
     )
+    if topic.name == OFFSETS_TOPIC and any(broker.mark == "lost" for broker in image.brokers.values()):
+        after = with_writable_offsets(after)  # the cluster's first group has come after its recovery
     delta = Delta(
         created_topics=frozenset((topic.topic_id,)),
         changed_partitions={topic.topic_id: frozenset(range(len(topic.partitions)))},
@@ -62,6 +64,26 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
         replication_factor=len(topic.partitions[0].replicas),
     )
     return ApplyResult(after, delta, answer)
+
+
+def with_writable_offsets(image: Image) -> Image:
+    """Let the offsets topic take writes with one replica after a recovery: a group must write before it can read.
+
+    Other topics keep their minimum: only an operator may accept records that have a single copy. A commit that is lost
+    with its single copy only makes a group read records again, or a queue repeat jobs. `replica_repair.py` puts the
+    minimum back.
+    """
+    topic = image.topic(OFFSETS_TOPIC)
+    if (
+        topic is None
+        or topic.usual_min_in_sync is not UNSET
+        or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION
+    ):
+        return image
+    lowered = structs.replace(
+        topic, configs={**topic.configs, MIN_IN_SYNC: "1"}, usual_min_in_sync=topic.configs.get(MIN_IN_SYNC, "")
+    )
+    return structs.replace(image, topics={**image.topics, topic.topic_id: lowered})
 
 
 def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:

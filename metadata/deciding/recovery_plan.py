@@ -13,11 +13,12 @@ from itertools import islice
 from typing import Annotated, Final, NamedTuple
 from uuid import UUID
 
-from msgspec import UNSET, Meta, Struct, structs
+from msgspec import Meta, Struct, structs
 
 from metadata import bounds
 from metadata.applying.apply import apply
 from metadata.applying.history_entries import with_timeline
+from metadata.applying.topic_entries import with_writable_offsets
 from metadata.broker_reports import Brokers
 from metadata.commands import Proposal, Recover, RecoveredTopic
 from metadata.deciding.controller import registration_of
@@ -25,14 +26,11 @@ from metadata.image import (
     EPOCH_STEP,
     LATEST_METADATA_VERSION,
     OPERATIONS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
     Image,
     Partition,
     Topic,
 )
 from metadata.requests import RegistrationRequest
-from metadata.topic_configs import MIN_IN_SYNC
-from metadata.topic_names import OFFSETS_TOPIC
 
 PRODUCER_ID_STEP: Final = 2**32
 GENERATION_PRODUCER_ID_STEP: Final = 2**40
@@ -161,31 +159,11 @@ def next_generation(image: Image, plan: RecoveryPlan, *, index: int, timeline_id
         for one in plan.report.silent_node_ids
     }
     return structs.replace(
-        _with_writable_offsets(image) if lost else image,
+        with_writable_offsets(image) if lost else image,
         brokers={**image.brokers, **lost},
         next_producer_id=image.next_producer_id + GENERATION_PRODUCER_ID_STEP,
         access=structs.replace(image.access, secret=secret) if image.access.secret else image.access,
     )
-
-
-def _with_writable_offsets(image: Image) -> Image:
-    """Let the offsets topic take writes with one replica, because a group must write before it can read.
-
-    Other topics keep their minimum: only an operator may accept records that have a single copy. A commit that is lost
-    with its single copy only makes a group read records again, or a queue repeat jobs. `replica_repair.py` puts the
-    minimum back.
-    """
-    topic = image.topic(OFFSETS_TOPIC)
-    if (
-        topic is None
-        or topic.usual_min_in_sync is not UNSET
-        or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION
-    ):
-        return image
-    lowered = structs.replace(
-        topic, configs={**topic.configs, MIN_IN_SYNC: "1"}, usual_min_in_sync=topic.configs.get(MIN_IN_SYNC, "")
-    )
-    return structs.replace(image, topics={**image.topics, topic.topic_id: lowered})
 
 
 def _is_behind(state: Partition | None, holders: Collection[int]) -> bool:

@@ -71,7 +71,8 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
 
 
 @pytest.mark.long
-async def test_groups_commit_right_after_a_recovery_and_get_their_minimum_back(tmp_path: Path) -> None:
+@pytest.mark.parametrize("had_groups", [True, False])
+async def test_groups_commit_right_after_a_recovery_and_get_their_minimum_back(tmp_path: Path, had_groups) -> None:
     settings = ("min.insync.replicas=2", "offsets.topic.replication.factor=3", "offsets.topic.num.partitions=1")
     t0 = TopicPartition("t", 0)
 
@@ -83,15 +84,19 @@ async def test_groups_commit_right_after_a_recovery_and_get_their_minimum_back(t
 
     async with three_nodes(tmp_path, *settings) as three:
         await three.send(await create(three.nodes[1], "t", 1, 2, 3), b"on all")
-        await three.nodes[1].groups.make_topic()
-        await commit(60)
+        if had_groups:
+            await three.nodes[1].groups.make_topic()
+            await commit(60)
         await three.close()
         survivor = (await three.cluster.start_node(1)).node
         await survivor.recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)
         await start_again(three, 1)
         groups = three.nodes[1].groups
-        await until(lambda: groups.loaded_shards() and groups.stable_offsets("g", [t0]))
-        assert 1 == groups.stable_offsets("g", [t0])[t0].offset, "G4"
+        if had_groups:
+            await until(lambda: groups.loaded_shards() and groups.stable_offsets("g", [t0]))
+            assert 1 == groups.stable_offsets("g", [t0])[t0].offset, "G4"
+        else:
+            await groups.make_topic()
         await commit(0)
         await until(lambda: any("commit with one replica" in note for note in three.nodes[1].health().keeping))
 
