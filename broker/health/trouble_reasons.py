@@ -24,7 +24,7 @@ RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be sav
 _LOSS_TEXTS: Final[dict[LossCause, str]] = {
     "recovery": "a recovery has gone on with what its nodes had",
     "unclean election": "an unclean election has chosen a replica that was not in sync",
-    "shorter log": "a leader's log was shorter at its start than it had been before",
+    "shorter log": "a leader's log was shorter at its start, or was not synced when its node crashed",
     "take-over": "a take-over has gone on from the store's checkpoint, without what was written after it",
 }
 

@@ -421,7 +421,9 @@ def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | Adm
         partition = image.partition(topic_id, index)
         if partition is None or image.leader_of(image.topics[topic_id], index) is not None:
             continue
-        if request.broker_id in (*partition.in_sync_replicas, *partition.eligible_leader_replicas):
+        # A last leader that has crashed is not eligible now, but it will be again if the others have crashed too.
+        candidates = (*partition.in_sync_replicas, *partition.eligible_leader_replicas, partition.last_known_leader)
+        if request.broker_id in candidates:
             change = raise_partition_epoch(topic_id, index, partition, image.brokers)
             changes.append(structs.replace(change, ends_leader_epoch=True))
     if not changes:

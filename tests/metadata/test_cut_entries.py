@@ -4,6 +4,7 @@ import pytest
 
 from broker.health.cluster_health import health_of
 from broker.health.trouble_reasons import NodeView
+from metadata.answers import Refused
 from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
 from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
@@ -102,3 +103,21 @@ def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
     report_shorter_log(world, 1)
     assert 2 == world.partition("pay").leader
     assert not world.image.topic("pay").cut_epochs
+
+
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)])
+def test_g4_a_power_loss_with_relaxed_flush_is_a_cut_in_whatever_order_the_brokers_return(order):
+    world = World(brokers=2)
+    world.propose(SetMetadataVersion(expected_version=1, version=SAFEGUARDS_METADATA_VERSION, secret=bytes(16)))
+    world.create("pay", (1, 2), flush_messages="1000", min_insync_replicas="2")
+    world.die(2)
+    world.die(1)
+    for broker_id in order:
+        assert not isinstance(world.register(broker_id, incarnation=2, clean=False), Refused)
+        world.settle()  # the controller elects before the broker's report arrives
+        report_shorter_log(world, broker_id)
+    for broker_id in order:
+        world.beat(broker_id)
+    world.settle()
+    assert -1 != world.leaders("pay")[0]
+    assert world.image.topic("pay").cuts_of(0)
