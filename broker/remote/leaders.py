@@ -17,7 +17,7 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
 from broker.remote.ownership import Ownership
-from broker.remote.reads import gap_reason
+from broker.remote.reads import gap_reason, trim_command
 from broker.remote.repairs import Repairs
 from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
 from broker.replication.replica import Replica
@@ -143,7 +143,9 @@ class Leaders:
             led.upload = None
             self._uploads_count, self._progress_s = self._uploads_count - 1, self._context.now_s
         if has_gap(led, led.stored) and led.stored.has_records:
-            self._on_failure(led, gap_reason(led.log, led.stored))
+            # Only now is it certain that they are lost: this cluster owns the store, and has searched it for them.
+            advice = f"give them up with {trim_command(led.log, led.log.log_start_offset)}"
+            self._on_failure(led, f"{gap_reason(led.log, led.stored)}; {advice}")
             return
         led.failure, led.failures_count = None, 0
         if change is not None:

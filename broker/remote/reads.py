@@ -42,10 +42,10 @@ class _Download:
 
 
 def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
+    """Without advice: the store may have these records, if the metadata is older than the store."""
     return (
         f"offsets {stored.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
-        "nor in a known manifest; if health names no other cause, give them up with "
-        + trim_command(log, log.log_start_offset)
+        "nor in a known manifest"
     )
 
 

@@ -180,6 +180,20 @@ async def test_r4_readers_wait_for_records_that_older_metadata_has_forgotten(sit
     assert served == await site.read()
 
 
+async def test_h3_health_advises_no_trim_of_records_that_a_take_over_brings_back(site):
+    await site.create(**TIERED)
+    await site.fill(2)
+    await site.checkpoint()
+    backup = await copy_directories(site, site.cluster.directories[1] / "backup", "metadata")
+    await site.fill(60)
+    await site.checkpoint()
+    await until(lambda: site.replica().log.log_start_offset > 5)
+    await recover_from(site, backup)
+    await site.fetch(5)
+    await until(lambda: "readers of t-0 wait" in site.reasons())
+    assert "topic trim" not in site.reasons()
+
+
 @pytest.mark.parametrize("has_stored_topic", [False, True])
 async def test_a_recovered_topic_that_was_only_trimmed_begins_at_its_log(site, has_stored_topic):
     await site.create(remote_storage_enable="false")
