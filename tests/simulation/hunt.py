@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from tests.simulation import mutants
 from tests.simulation.backups import mutants as backup_mutants
+from tests.simulation.everything import mutants as everything_mutants
 from tests.simulation.groups import mutants as group_mutants
 from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
@@ -21,6 +22,7 @@ MUTANTS = [
     *transaction_mutants.MUTANTS,
     *group_mutants.MUTANTS,
     *queue_mutants.MUTANTS,
+    *everything_mutants.MUTANTS,
 ]
 
 

@@ -73,6 +73,8 @@ FOUND_IN_SECONDS = (
     "timeout_forgotten_after_failover", "truncation_by_watermark", "unclean_elections", "verification_without_a_guard",
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
     "old_epochs_commit_anything", "sessions_forgotten_after_failover",
+    "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
+    "a_second_quorum_serves_on",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 76,
@@ -83,6 +85,10 @@ FIRST_SEEDS = {
     "recovery_cuts_though_intact_batches_follow": 9,
     "rotten_bytes_are_served_and_copied": 5,
     "a_failed_disk_is_written_on": 5,
+    "commits_stay_beyond_a_cut": 18,
+    "the_store_is_compared_by_epochs": 22,
+    "older_metadata_forgets_the_store": 31,
+    "a_second_quorum_serves_on": 1,
 }
 """Where the hunts begin that would otherwise run many seeds before one finds the bug."""
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
@@ -249,6 +255,8 @@ def test_a_partition_has_one_owner_in_many_more_runs() -> None:
     "seeds",
     [
         (4,),
+        pytest.param(range(5, 13), marks=[pytest.mark.long, pytest.mark.ci]),
+        pytest.param(range(13, 60), marks=pytest.mark.long),
     ],
     ids=str,
 )

@@ -14,6 +14,7 @@ from tests.simulation.everything.cluster import KILLED, Finished, WholeCluster
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.operator.backups import move_data_away
 
+COMMAND: Final = re.compile(r"`(kraft [^`]+)`")
 DESTRUCTIVE: Final = re.compile(
     r"quorum recover(?! --dry-run)|--unclean|topic delete|--take-over(?! --after-rehearsal)"
 )
@@ -35,20 +36,18 @@ PATIENCE_S: Final = 3.0
 """How long the operator waits for a command's effect before typing it again."""
 
 
-def commands_in(text: str) -> list[str]:
-    return re.findall(r"`(kraft [^`]+)`", text) or re.findall(r": (kraft [a-z -]+)$", text)
-
-
 class Advice:
     def __init__(self, cluster: WholeCluster, faults: MachineFaults) -> None:
         self.followed = Counter[str]()
         self.lost: set[int] = set()
         """The nodes that the operator takes for lost for good."""
+        self.has_lost_file = False
+        """Only if the store has lost a file may health advise to give records up by a trim."""
         self._cluster = cluster
         self._faults = faults
         self._rng = Random(f"{cluster.seed} advice")
         self._tries: dict[str, list[float]] = {}
-        """When each command ended, since the cluster was last well or had other faults."""
+        """When each command ended, since the operator began to wait or the faults ended."""
 
     def reasons(self) -> dict[int, list[str]]:
         """What each running node says is wrong."""
@@ -62,9 +61,7 @@ class Advice:
         while not self._faults.is_over and cluster.loop.time() < calm_s:
             await self.follow()
             await cluster.run_for(LOOKS_EVERY_S)
-        if not self._faults.is_over:
-            self._faults.stop()
-            cluster.heal()
+        self._faults.end()
         self._tries.clear()
         deadline_s = cluster.loop.time() + UNSERVED_S
         cluster.say(f"the operator waits for: {what}")
@@ -85,7 +82,7 @@ class Advice:
         """Follow one piece of advice, if there is any."""
         cluster = self._cluster
         for node_id, message in list(cluster.refusals.items()):
-            self.move_directories_away(node_id, message)
+            self._move_directories_away(node_id, message)
         reasons = self.reasons()
         for node_id in self._rng.sample(sorted(reasons), len(reasons)):
             for reason in reasons[node_id]:
@@ -95,7 +92,7 @@ class Advice:
                     cluster.kill(node_id)
                     cluster.start(node_id)
                     return
-                for command in commands_in(reason):
+                for command in COMMAND.findall(reason):
                     if not ONLY_SHOWS.match(command) and self._condition_holds(reason):
                         await self._try(node_id, command, reason)
                         return
@@ -138,6 +135,8 @@ class Advice:
     async def _run(self, command: str, at: int | None, killed_after_s: float | None) -> Finished:
         cluster, arguments = self._cluster, shlex.split(command)[1:]
         if trim := TRIM.match(command):
+            if not self.has_lost_file:
+                raise ViolationError("H3", f"health advises `{command}`, although the store has lost nothing")
             partition = trim[1], int(trim[2])
             cluster.ledger.trimmed_to[partition] = max(int(trim[3]), cluster.ledger.trimmed_to[partition])
         if arguments[:2] == ["topic", "delete"]:
@@ -151,7 +150,7 @@ class Advice:
                 await cluster.run_for(AFTERMATH_S)
         return finished
 
-    def move_directories_away(self, node_id: int, message: str) -> None:
+    def _move_directories_away(self, node_id: int, message: str) -> None:
         """Do what a node says that must not go on with its directories, and start it again."""
         cluster = self._cluster
         if "away" not in message or "--format" not in message:

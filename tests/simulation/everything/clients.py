@@ -2,12 +2,14 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 from typing import Final
 
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from tests.simulation.clients import Client
 from tests.simulation.everything.cluster import WholeCluster
+from tests.simulation.everything.ledger import TIERED
 from tests.simulation.everything.readers import ClassicReader, ConsumerReader, GroupReader, Historian, Jobs
 from tests.simulation.operator.clients import IdempotentProducer
 from tests.simulation.queues.workers import HttpWorker, Member
@@ -22,7 +24,8 @@ from wire.messages.find_coordinator import GROUP, TRANSACTION, FindCoordinatorRe
 
 PRODUCERS: Final = 2
 GROUPS: Final = (ConsumerReader, ClassicReader)
-REST_S: Final = 0.4
+BURST: Final = 3
+REST_S: Final = 0.5
 PAUSES_S: Final = (0.0, 0.5, 1.5)
 """Within a transaction, and between two."""
 
@@ -83,13 +86,8 @@ class Clients:
         self._browser = Historian(cluster, next(self._numbers))
         self._pipeline = Pipeline(cluster, ledger.history, cluster.seed // 4, self.outcomes)
 
-    async def start(self) -> None:
-        """The first requests for coordinators create their topics."""
-        for key_type, name in ((GROUP, OFFSETS_TOPIC), (TRANSACTION, TRANSACTIONS_TOPIC)):
-            self.prober.run(
-                self.prober.ask(1, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest("any", key_type)), name
-            )
-            await self._cluster.until(lambda name=name: self._cluster.watch.image.topic(name), f"{name} created", 15)
+    def start(self) -> None:
+        self.prober.run(self._find_coordinators(), "coordinators")
         for producer in self.producers:
             producer.outcomes = self.outcomes
             producer.run(producer.send(), "producer")
@@ -98,6 +96,21 @@ class Clients:
         self._browser.run(self._browser.browse(), "historian")
         self._pipeline.start()
         self.start_groups()
+
+    async def _find_coordinators(self) -> None:
+        """The other clients take their coordinators from the image, but only this request creates their topics."""
+        cluster, client = self._cluster, self.prober
+        while True:
+            for key_type, name in ((GROUP, OFFSETS_TOPIC), (TRANSACTION, TRANSACTIONS_TOPIC)):
+                if cluster.watch.image.topic(TIERED) and not cluster.watch.image.topic(name):
+                    request = FindCoordinatorRequest("any", key_type)
+                    with suppress(OSError):
+                        await client.ask(client.rng.choice(cluster.node_ids), ApiKey.FIND_COORDINATOR, 3, request)
+            await client.rest()
+
+    async def write_to_all(self, count: int) -> None:
+        """Return when each partition has acknowledged this many records."""
+        await self.prober.write_to(self.prober._targets() * count)
 
     def stop(self) -> None:
         self._cluster.sends_are_over = self._pipeline.is_calm = True

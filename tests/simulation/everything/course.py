@@ -7,7 +7,7 @@ from typing import Any, Final
 from tests.simulation.course import Course
 from tests.simulation.everything.advice import Advice
 from tests.simulation.everything.backups import Backups
-from tests.simulation.everything.clients import GROUPS, Clients
+from tests.simulation.everything.clients import BURST, GROUPS, Clients
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.everything.ledger import COMPACTED, TIERED, TOPICS, Record, require_none
@@ -67,8 +67,8 @@ class EverythingCourse(Course):
         await advice.insist(f"{create} {DEAD_LETTERS} -p 1 -c errors.deadletterqueue.group.enable=true")
         settings = " ".join(f"-c {key}={value}" for key, value in QUEUE_SETTINGS.items())
         await advice.insist(f"kraft group config {QUEUE} {settings}")
-        await self._clients.start()
-        await cluster.run_for(1.0)
+        self._clients.start()
+        await cluster.run_for(1.5)
         if is_stored_late:
             await self._copy_directories()
             await advice.insist(f"kraft topic config {TIERED} {TIERING}")
@@ -99,7 +99,8 @@ class EverythingCourse(Course):
 
     async def _write_and_read(self) -> tuple[set[Record], set[Record], set[Record]]:
         """What the cluster owes and must keep after a write to each partition, and what it serves then."""
-        await self._clients.prober.write_to(self._clients.prober._targets())
+        # Groups that are stopped come back to logs that have grown beyond their commits again.
+        await self._clients.write_to_all(1 if self._clients.members else 3 * BURST)
         ledger = self._cluster.ledger
         return ledger.owed(), {*ledger.kept}, await self._clients.historian.read_topics(TOPICS)
 

@@ -10,7 +10,7 @@ FAULTS: Final = (
     "reset connections", "slow disk", "store down", "slow store", "store without answers",
 )  # fmt: skip
 FAULTS_S: Final = 6.0
-"""No fault begins later, so that a command which waits for the cluster comes to an end."""
+"""Then all faults end, so that a command which waits for the cluster comes to an end too."""
 
 
 class MachineFaults(TieredNemesis):
@@ -31,6 +31,14 @@ class MachineFaults(TieredNemesis):
     def _strike(self) -> None:
         if self.cluster.loop.time() < self._deadline_s:
             super()._strike()
+        else:
+            self.end()
+
+    def end(self) -> None:
+        """Stop the faults, and mend what they have broken."""
+        if not self.is_over:
+            self.stop()
+            self.cluster.heal()
 
     def allows(self, name: str, kind: str) -> bool:
         """Note a step of the operator, unless the run leaves it out (`--without`)."""

@@ -14,14 +14,14 @@ from broker.configuration.meta_properties import new_cluster_id
 from broker.place.node_place import Placement
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.everything.advice import TRIES_MAX, UNSERVED_S, Advice
-from tests.simulation.everything.clients import Clients
+from tests.simulation.everything.clients import BURST, Clients
 from tests.simulation.everything.cluster import REHEARSAL, STORE, WholeCluster
 from tests.simulation.everything.ledger import TIERED, Record
 from tests.simulation.nemesis import TOO_LITTLE_BYTES
 from tests.simulation.operator.backups import Backup, move_data_away
 
-FALLS_BEHIND_S: Final = 3.0
-"""A replica leaves the in-sync ones within this time, and the others take records without it."""
+FALLS_BEHIND_S: Final = 4.0
+"""A replica leaves the in-sync ones within this time, and the groups read records that it lacks."""
 MEETS_WITHIN_S: Final = 15.0
 
 FIRST_DISK: Final = "the first node loses its disk"
@@ -148,8 +148,9 @@ class Recipes:
         """A full disk takes no records but still the groups' commits, which so get ahead of its logs."""
         for node_id in node_ids:
             self._cluster.machines[node_id].disk.free = TOO_LITTLE_BYTES
+        self._clients.prober.run(self._clients.write_to_all(BURST), "burst")
         await self._cluster.run_for(FALLS_BEHIND_S)
-        if self.rng.random() < 0.5:
+        if self.rng.random() < 0.7:
             self._clients.stop_groups()  # they start again when the logs have grown
             await self._cluster.run_for(0.1)
 
@@ -273,7 +274,7 @@ class Recipes:
         """H2: records wait for the store, so health must report it, whatever the store does."""
         cluster = self._cluster
         await self._advice.until(cluster.is_well, "well before the store fails")
-        failure = self.rng.choice(({"is_down": True}, {"unanswered_share": 1.0}, {"delay_s": (UNSERVED_S, UNSERVED_S)}))
+        failure = self.rng.choice(({"is_down": True}, {"unanswered_share": 1.0}, {"hangs": True}))
         vars(cluster.simulated_store).update(failure)
         cluster.say(f"the store fails: {failure}")
         await cluster.until(lambda: any(self._advice.reasons().values()), "not well", UNSERVED_S, promise="H2")
@@ -286,6 +287,7 @@ class Recipes:
         topic_id = cluster.watch.image.topic_ids[TIERED]
         if keys := sorted(key for key in files if topic_id.hex in key and key.endswith((".batches", ".manifest"))):
             del files[key := self.rng.choice(keys)]
+            self._advice.has_lost_file = True
             cluster.say(f"the store loses {key}")
         await cluster.kraft("backup")  # the sweep after a checkpoint notices it
 

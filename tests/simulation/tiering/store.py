@@ -47,12 +47,14 @@ class SimulatedStore:
         self.heal()
 
     def heal(self) -> None:
-        self.is_down = False
+        self.is_down = self.hangs = False
         self.delay_s = QUICK_S
         self.unanswered_share = 0.0
         """Of the requests that change something: they fail, and are carried out at once or seconds later."""
 
     async def _travel(self) -> None:
+        while self.hangs:  # noqa: ASYNC110 - commands use the store from loops of their own
+            await asyncio.sleep(1.0)  # sleeps: virtual time
         await asyncio.sleep(self._rng.uniform(*self.delay_s))  # sleeps: virtual time
         if self.is_down:
             self.counts["refused"] += 1
