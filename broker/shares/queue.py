@@ -483,7 +483,7 @@ class Queue:
 
     @property
     def expired_count_min(self) -> int | UnsetType:
-        """For health, which may be told only from metadata version 5 on."""
+        """For the report to the controller, which has this field only from metadata version 5 on."""
         return self.core.expired_count_min if self._context.has_version_5 else UNSET
 
     def _http_use(self, now_ms: float) -> HttpUse:

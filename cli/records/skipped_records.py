@@ -20,7 +20,7 @@ class SkippedRecords:
         self._counts: Counter[str] = Counter()
 
     def add(self, first: int, error: Mapping[str, Any]) -> str:
-        """Count the offsets from `first` to the error's `next_offset`; returns what to tell the user."""
+        """Count the offsets from `first` to the error's `next_offset`; returns the notice for the user."""
         at_once, at_end = _WORDS.get(error.get("cause"), _WORDS[None])
         self._counts[at_end] += error["next_offset"] - first
         return f"offsets {first} to {error['next_offset'] - 1} {at_once}, going on at {error['next_offset']}"

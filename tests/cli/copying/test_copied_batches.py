@@ -1,30 +1,19 @@
 """`POST P/batches` keeps offsets, and it alone writes to a topic with `mirror.source` (R5)."""
 
-import io
-
 import pytest
 
-from api.http.protocol.media import RECORD_BATCH
 from broker.copying.copied_batches import BATCHES_MAX, check_copied
 from broker.producer import Producer
 from broker.replication.replica import ACKS_ALL
 from broker.transactions.verification import check_verified
-from tests.cli.copying.sites import records, running_site
+from tests.cli.copying.raw_batches import at, post
+from tests.cli.copying.sites import running_site
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import RecordBatch, build_batch
 from wire.record_filter import empty_batch
 
 FAR = 20_000_000_000
-
-
-def at(offset, *values, **keywords):
-    return bytes(build_batch(records(*values or [b"v"]), base_offset=offset, leader_epoch=99, **keywords))
-
-
-async def post(site, expected_offset, body=b"", query="", **options):
-    path = f"/topics/t/partitions/0/batches?expected_offset={expected_offset}{query}"
-    return await site.http("POST", path, data=io.BytesIO(body), headers={"Content-Type": RECORD_BATCH}, **options)
 
 
 async def offsets(site):

@@ -2,12 +2,12 @@
 
 import pytest
 
+from tests.cli.copying.raw_batches import at, malformed, post, with_payload, write_malformed_between
 from tests.cli.copying.sites import records
-from tests.cli.copying.test_copied_batches import at, post
 from wire import compression, record_check
 from wire.compression import Compression
 from wire.errors import RefusedError
-from wire.record_batch import HEADER_BYTES, RecordBatch, build_batch, rebuild_batch
+from wire.record_batch import RecordBatch, build_batch
 from wire.record_check import check_records, malformed_reason
 from wire.record_filter import filtered_batch, keyless_records, record_spans
 
@@ -24,16 +24,6 @@ def small_limits(monkeypatch):
 
 def far_compressed(offset, size_bytes):
     return at(offset, bytes(size_bytes), compression=Compression.ZSTD)
-
-
-def with_payload(batch, payload, count):
-    times = {"base_timestamp": batch.base_timestamp, "max_timestamp": batch.max_timestamp}
-    return bytes(rebuild_batch(batch, payload, attributes=batch.attributes, record_count=count, **times))
-
-
-def malformed(offset=0):
-    batch = RecordBatch(at(offset, b"a", b"b"), 0)
-    return with_payload(batch, batch.buffer[HEADER_BYTES:-1], 2)
 
 
 def test_a_stored_batch_may_have_any_ratio_and_a_producer_keeps_its_cap():
@@ -65,14 +55,6 @@ async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_na
     jobs = await source.http("POST", "/share-groups/g/records:acquire", json=wanted)
     assert [0, 2] == [job["offset"] for job in jobs["records"]]
     assert 1 == (await source.http("GET", "/share-groups/g"))["dropped_count"]
-
-
-async def write_malformed_between(site):
-    """Offsets 0 and 3 are sound; 1 and 2, and the last two, are not."""
-    await site.create("t")
-    for _ in range(2):
-        await site.fill(1)
-        await site.replica().append(bytearray(malformed()), acks=-1, timeout_ms=30_000)
 
 
 async def test_r5_a_restore_names_malformed_batches_and_goes_on(kraft, source, target, tmp_path):

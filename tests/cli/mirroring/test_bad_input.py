@@ -22,8 +22,8 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.cli.copying.raw_batches import write_malformed_between
 from tests.cli.copying.sites import records, running_site
-from tests.cli.copying.test_unusual_batches import write_malformed_between
 from wire.connection import ReceiveBuffers
 from wire.messages import ApiKey
 from wire.messages.list_groups import ListGroupsRequest

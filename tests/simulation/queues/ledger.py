@@ -54,7 +54,7 @@ class Ledger:
             raise ViolationError("Q1", f"{delivery} came after its end at {job.finished_s}")
         if delivery.count > DELIVERIES_MAX:
             raise ViolationError("Q2", f"{delivery} is beyond the limit")
-        is_early = any(told_s < delivery.asked_s and delivery.received_s < end_s for told_s, end_s in job.delays_s)
+        is_early = any(from_s < delivery.asked_s and delivery.received_s < end_s for from_s, end_s in job.delays_s)
         if is_early and not self._cluster.watch.has_clock_jumped:  # a new leader goes by its wall clock
             raise ViolationError("Q5", f"{delivery} came before the end of a delay of {job.delays_s}")
         self._check_committed(job, is_final=False)
