@@ -11,6 +11,7 @@ import pytest
 from google.type import date_pb2
 
 from broker.schemas.worker import ParsedSchemas
+from metadata.image import LATEST_METADATA_VERSION
 from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from tests.clients.installation import MissingError, java_printers
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, proto, record, text_of
@@ -148,6 +149,13 @@ async def test_normalize_is_stored_beside_the_level_and_other_settings_are_named
     assert "does not apply compatibilityPolicy, colour" in refused.body["message"]
     assert {"compatibilityLevel": "FULL", "normalize": True} == await api.ok("DELETE", path)
     assert 40408 == await api.code("GET", path)
+
+
+@on_shared_nodes
+async def test_normalize_is_not_stored_while_a_node_may_be_of_an_older_release(api, name, monkeypatch):
+    monkeypatch.setattr("api.http.schemas.registry_settings.SAFEGUARDS_METADATA_VERSION", LATEST_METADATA_VERSION + 1)
+    await api.ok("PUT", f"/config/{name}", json={"compatibility": "FULL", "normalize": True})
+    assert {"compatibilityLevel": "FULL"} == await api.ok("GET", f"/config/{name}")
 
 
 def installed_protos():
