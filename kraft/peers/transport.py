@@ -353,7 +353,28 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             if hello.node_id in self._connections:
                 self._note_conflict(hello.node_id, reason)
             return Refusal(reason)
+        if not connection.is_dialer and self._is_copy_of_former_voter(hello):
+            reason = f"node {hello.node_id} is a copy from the time when it was a voter"
+            self._note_conflict(hello.node_id, reason)
+            return Refusal(reason)
         return None
+
+    def _is_copy_of_former_voter(self, hello: Hello) -> bool:
+        """Whether the dialer is a copy for a drill that takes itself for a voter, although the quorum has removed it.
+
+        No living process has its id any more, so it does not count as a second one. Yet such copies may be a majority
+        of the former voters, and their leader would depose or stop this node (V14).
+        """
+        theirs, own, own_id = hello.logged_voters, self._introduction.voters, self._config.node_id
+        if theirs is None or own is None or not self._config.claims_members:
+            return False
+        is_drill = (
+            own_id in theirs.members and hello.claimed_ids == ()
+        )  # any other node claims the voters that it dials
+        knows_voters = self._has_leader or own.members.keys() == {
+            own_id
+        }  # else this node may be the one that is behind
+        return is_drill and knows_voters and hello.node_id in theirs.members.keys() - own.members.keys()
 
     def _has_certificate_of(self, connection: PeerConnection, node_id: int) -> bool:
         return self._config.tls is None or is_certificate_of(connection.certificate, node_id)

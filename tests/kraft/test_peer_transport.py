@@ -493,6 +493,18 @@ async def test_v14_a_node_of_another_quorum_claims_the_member_that_it_dials_unle
     assert ([] if is_drill else [(2, origin)]) == claims
 
 
+@pytest.mark.parametrize("is_drill", [False, True])
+async def test_v14_a_drill_from_before_the_quorum_shrank_gets_no_link_to_its_last_voter(start, tmp_path, is_drill):
+    configs, lineage = quorum_configs(tmp_path, voters=3), Lineage(0, uuid.uuid4().bytes)
+    alone = dataclasses.replace(configs[1], voters={1: configs[1].voters[1]}, initial_directories=None)
+    last = await start(alone)
+    join_quorum(last, alone, lineage)
+    dialer = await start(dataclasses.replace(configs[2], claims_members=not is_drill))
+    join_quorum(dialer, configs[2], lineage)
+    await until(lambda: last.linked or last.transport.conflicts())
+    assert ([] if is_drill else [2]) == last.linked, "a removed voter that returns in its place must learn of that"
+
+
 @pytest.mark.parametrize("has_same_origin", [True, False])
 async def test_v14_a_node_yields_only_to_a_later_generation_of_its_own_quorum(start, tmp_path, has_same_origin):
     configs, yields = quorum_configs(tmp_path, voters=3), []
