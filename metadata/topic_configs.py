@@ -265,7 +265,8 @@ _REMOVED: Final = frozenset({
 })  # fmt: skip
 """Settings that Kafka 4 removed."""
 _WHOLE_NUMBER: Final = re.compile(r"[+-]?[0-9]{1,19}")
-_NUMBER: Final = re.compile(r"[0-9]{1,19}(\.[0-9]{1,19})?|\.[0-9]{1,19}")
+_NUMBER: Final = re.compile(r"([0-9]{1,19}(\.[0-9]{1,24})?|\.[0-9]{1,24})([eE][+-]?[0-9]{1,3})?")
+"""Java prints small numbers with an exponent (`1.0E-4`), and so does Python in the canonical text (`1e-05`)."""
 
 
 def find_config(name: str) -> TopicConfig:

@@ -17,6 +17,7 @@ from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
 from broker.groups.cuts import Cut, Cuts
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
+from broker.groups.mirrored_offsets import is_mirror, marks_own_offsets
 from broker.groups.offsets import (
     ChangeResult,
     Codes,
@@ -33,6 +34,8 @@ from broker.producer import Producer
 from wire.errors import ErrorCode
 
 NO_OFFSETS: Final = GroupOffsets()
+RENEWALS_PER_RETENTION: Final = 10
+"""Of an offset in a mirrored topic. After the promotion it so has about nine tenths of its retention left."""
 
 
 class OffsetStore:
@@ -44,6 +47,7 @@ class OffsetStore:
         self._settings = context.settings
         self._groups = context.groups
         self._journal = context.journal
+        self._image = context.image
         self._new_group = new_group
         self._uncommitted: dict[str, Counter[TopicPartition]] = {}
         """By group: partitions whose offsets are in the log and not committed yet."""
@@ -82,6 +86,8 @@ class OffsetStore:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
                 new = CommittedOffset(offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms)
+                if not commit.is_copy and marks_own_offsets(self._image(), partition.topic):
+                    new = new._replace(is_own=True)
                 accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
         if not accepted:
             self._effects.answer(call, codes)
@@ -318,7 +324,8 @@ class OffsetStore:
     def expire(self, group_ids: Iterable[str], now: Now) -> None:
         """Delete expired offsets of these groups, and groups without content.
 
-        Offsets that are being committed stay: the log would have the deletion after the commit.
+        Offsets that are being committed stay: the log would have the deletion after the commit. Offsets in
+        mirrored topics stay too, because their group may still run at the source, or be kept longer there (M5).
         """
         for group in filter(None, map(self.existing_group, group_ids)):
             if not group.expires:
@@ -331,8 +338,21 @@ class OffsetStore:
                 idle_since_ms=group.state_since_ms if is_managed else None,
                 in_use=_topics_in_use(group),
             )
-            self._delete_unused(group, [one for one in expired if one not in under_way])
+            mirrors = {name for name in group.offsets.by_topic if is_mirror(self._image(), name)}
+            self._delete_unused(group, [one for one in expired if one not in under_way and one.topic not in mirrors])
+            self._renew(group, [one for one in group.offsets.of_topics(mirrors) if one not in under_way], now)
         self._effects.merge_writes()
+
+    def _renew(self, group: Group, partitions: Iterable[TopicPartition], now: Now) -> None:
+        """Store old offsets again with the present time, so that they do not expire as soon as a topic is promoted."""
+        due_ms = now.wall_ms - self._settings.offsets_retention_ms // RENEWALS_PER_RETENTION
+        renewed = {
+            partition: committed._replace(commit_timestamp_ms=now.wall_ms)
+            for partition in partitions
+            if (committed := group.offsets.get(partition)) is not None and committed.commit_timestamp_ms <= due_ms
+        }
+        if renewed:
+            self._write_offsets(group, renewed, answer=lambda _: None)
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Delete the offsets of deleted topics, so that new topics of the same name don't get them (S17).

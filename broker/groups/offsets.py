@@ -21,7 +21,8 @@ class CommittedOffset(NamedTuple):
     """The next offset to read, with the leader epoch of the record before it (-1: unknown).
 
     `expire_timestamp_ms` is set only for commits with their own retention (versions 2 to 4). `cut_epoch` names the
-    last cut of the partition's log that the offset takes into account (`cuts.py`); -1: none.
+    last cut of the partition's log that the offset takes into account (`cuts.py`); -1: none. `is_own`: it was set
+    here in a mirrored topic, so the mirror leaves it alone (`mirrored_offsets.py`).
     """
 
     offset: int
@@ -30,6 +31,7 @@ class CommittedOffset(NamedTuple):
     commit_timestamp_ms: int = 0
     expire_timestamp_ms: int | None = None
     cut_epoch: int = -1
+    is_own: bool = False
 
 
 class OffsetsToCommit(NamedTuple):
@@ -42,6 +44,8 @@ class OffsetsToCommit(NamedTuple):
     offsets: Mapping[TopicPartition, CommittedOffset]
     retention_ms: int | None = None
     """From the request; None: the cluster's (`offsets.retention.minutes`)."""
+    is_copy: bool = False
+    """Whether a mirror has read the offsets at its source."""
 
 
 StableOffsets = dict[TopicPartition, CommittedOffset | None]

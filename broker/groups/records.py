@@ -6,7 +6,8 @@ expiry), groups in version 3; versions up to 4 are read. A value of None is a to
 OffsetCommitValue, GroupMetadataKey, GroupMetadataValue of Kafka's coordinator. Invalid bytes raise DecodeError; other
 keys (Kafka's newer kinds of groups) are skipped.
 
-An offset of a partition whose log was cut (G4) is written in version 4, with tagged fields that Kafka's tools skip.
+An offset of a partition whose log was cut (G4), and a group's own one in a mirrored topic (M4), are written in version
+4, with tagged fields that Kafka's tools skip.
 """
 
 import struct
@@ -22,7 +23,7 @@ OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
-OFFSET_VALUE_VERSION_WITH_CUT: Final = 4
+OFFSET_VALUE_VERSION_WITH_TAGS: Final = 4
 GROUP_VALUE_VERSION: Final = 3
 _VERSION_AND_LENGTH: Final = struct.Struct(">hh")
 _LENGTH: Final = struct.Struct(">h")
@@ -50,6 +51,7 @@ class OffsetCommitValue(Message, frozen=True):
     cut_epoch: Annotated[Int32, since(4), tag(100)] = -1
     tagged_expire_timestamp: Annotated[Int64, since(4), tag(101)] = -1
     """Version 4 has no `expire_timestamp`."""
+    is_own: Annotated[bool, since(4), tag(102)] = False
 
 
 class GroupMetadataKey(Message, frozen=True):
@@ -107,11 +109,11 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
     key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:
         return LogRecord(key, None)
-    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch = committed
-    if cut_epoch >= 0:
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own = committed
+    if cut_epoch >= 0 or is_own:
         expiry = -1 if expires_at_ms is None else expires_at_ms
-        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, cut_epoch, expiry)
-        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_CUT))
+        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, cut_epoch, expiry, is_own)
+        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_TAGS))
     if expires_at_ms is not None:
         value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, expires_at_ms)
         return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_EXPIRY))
@@ -150,4 +152,5 @@ def _committed(value: OffsetCommitValue) -> CommittedOffset:
         commit_timestamp_ms=value.commit_timestamp,
         expire_timestamp_ms=None if expires_at_ms < 0 else expires_at_ms,
         cut_epoch=value.cut_epoch,
+        is_own=value.is_own,
     )

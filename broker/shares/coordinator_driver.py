@@ -17,12 +17,13 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.coordination.effects import Call, Now
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
+from broker.groups.mirrored_offsets import PresentOffset, marks_own_offsets, takes_copy
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
 from broker.groups.share.coordinator import Heartbeat, Result, ShareAnswer, ShareCoordinator
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
-from broker.groups.share.state import NOT_STARTED, Opened, SharedPartition, ShareState
+from broker.groups.share.state import NOT_COPIED, NOT_STARTED, SET_HERE, Opened, SharedPartition, ShareState
 from broker.now_or_later import NowOrLater, result_of, then
 from broker.shares.calls import (
     DropShares,
@@ -172,7 +173,33 @@ class ShareCoordinatorDriver:
 
     async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
         """Let the group start again at these offsets; it is made if there is none."""
-        await self.restore(group_id, {one: ShareState(next_offset=at) for one, at in offsets.items()}, requester, None)
+        image, states = self._context.node.image, {}
+        for partition, offset in offsets.items():
+            topic = image.topics.get(partition.topic_id)
+            is_own = topic is not None and marks_own_offsets(image, topic.name)
+            states[partition] = ShareState(next_offset=offset, copied_offset=SET_HERE if is_own else NOT_COPIED)
+        await self.restore(group_id, states, requester, None)
+
+    async def copy_starts(
+        self,
+        group_id: str,
+        offsets: Mapping[SharedPartition, int],
+        guesses: Collection[SharedPartition],
+        requester: Identity | None,
+    ) -> dict[SharedPartition, PresentOffset]:
+        """Take a mirror's start offsets by the rules of `mirrored_offsets.py`; returns where the group is then."""
+
+        def is_kept(group: ShareGroup, partition: SharedPartition) -> bool:
+            return not takes_copy(_present_start(group, partition), offsets[partition], is_guess=partition in guesses)
+
+        # With a sequence above 0 the group counts as having run, so records that are gone count as expired.
+        states = {
+            partition: ShareState(sequence=int(partition not in guesses), next_offset=offset, copied_offset=offset)
+            for partition, offset in offsets.items()
+        }
+        await self.restore(group_id, states, requester, None, only_forward=True, is_kept=is_kept)
+        group = self.group(group_id)
+        return {partition: start for partition in offsets if (start := _present_start(group, partition)) is not None}
 
     async def restore(
         self,
@@ -182,8 +209,11 @@ class ShareCoordinatorDriver:
         presets: Presets | None,
         *,
         only_forward: bool = False,
+        is_kept: Callable[[ShareGroup, SharedPartition], bool] = lambda _group, _partition: False,
     ) -> None:
-        """See `ShareCoordinator.reset`. `only_forward`: leave out the states that the group has reached (M4)."""
+        """See `ShareCoordinator.reset`. `only_forward`: leave out the states that the group has reached (M4), and those
+        of the partitions for which `is_kept` holds.
+        """
         topics = self._context.node.image.topics
         named = {
             TopicPartition(topics[key].name, one): CommittedOffset(state.start_offset)
@@ -198,6 +228,7 @@ class ShareCoordinatorDriver:
             ahead = {
                 one: state for one, state in states.items() if one not in starts or starts[one] < state.start_offset
             }
+            ahead = {one: state for one, state in ahead.items() if group is None or not is_kept(group, one)}
             core.reset(group_id, ahead, presets, self._position(group_id), now)
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
@@ -323,6 +354,17 @@ class ShareCoordinatorDriver:
                 await self._context.node.admin(
                     AlterConfigsRequest(name=OFFSETS_TOPIC, changes=(change,)), timeout_s=LEADER_S
                 )
+
+
+def _present_start(group: ShareGroup, partition: SharedPartition) -> PresentOffset | None:
+    """Where the group is, for a mirror. Once a worker has come here, all its offsets count as its own."""
+    state = group.state_of(partition)
+    if state is None or state.start_offset == NOT_STARTED:
+        return None
+    if group.presets is not None or state.copied_offset == SET_HERE:
+        return PresentOffset(state.start_offset, is_own=True)
+    is_copied = 0 <= state.copied_offset <= state.start_offset
+    return PresentOffset(state.copied_offset if is_copied else state.start_offset, is_own=False)
 
 
 def _code_of(answer: ShareAnswer[None]) -> ErrorCode:

@@ -21,15 +21,19 @@ class GroupRoute(NamedTuple):
 
     def request(self, group_id: str, document: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
         """The path and the body."""
-        name = segment(group_id)
-        if name.strip(".") and len(name) <= SEGMENT_LENGTH_MAX:  # a path loses "", "." and ".." on its way
-            return CLUSTER + self.with_name.format(name), document
+        if fits_into_path(group_id):
+            return CLUSTER + self.with_name.format(segment(group_id)), document
         return CLUSTER + self.without_name, {"group_id": group_id, **document}
 
 
 COMMIT: Final = GroupRoute("/consumer-groups/{}/offsets:commit", "/consumer-groups:commit")
 QUEUE_RESTORE: Final = GroupRoute("/share-groups/{}/offsets:restore", "/share-groups:restore")
 CONFIGS: Final = GroupRoute("/groups/{}/configs:alter", "/group-configs:alter")
+
+
+def fits_into_path(group_id: str) -> bool:
+    name = segment(group_id)
+    return bool(name.strip(".")) and len(name) <= SEGMENT_LENGTH_MAX  # a path loses "", "." and ".." on its way
 
 
 def offsets_at_once(group_id: str) -> int:

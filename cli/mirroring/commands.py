@@ -111,6 +111,7 @@ def mirror(
 
     Mirrored topics are read-only until they are promoted. The command changes nothing at the source, and keeps no
     state: after any failure, run it again. A partition in trouble is named, others go on, and the exit code is 1.
+    A group keeps the offsets that were set here. Offsets and settings that stay different are named.
 
     \b
       kraft mirror --from kafka:9092 --from-config client.properties

@@ -87,6 +87,8 @@ class PartitionFeed:
         self.is_stopped = False
         self.fetch_due_s = 0.0
         self.fetch_backoff = new_backoff()
+        self.fetch_wait_ms = 0
+        """How long a fetch must wait for this partition's records, if the source needs time to read them."""
         self.served_round = 0
         """The last fetch in which the partition did not lose its turn to others."""
         self._troubles = troubles

@@ -30,6 +30,11 @@ WAIT_MS: Final = 2_000
 """The longest wait for records, and so for a partition that becomes ready meanwhile."""
 SHORT_WAIT_MS: Final = 50
 """While a partition is left out of the fetch that may be ready soon."""
+REMOTE_WAITS_MS: Final = (500, 2_000, 8_000, 20_000)
+"""The waits, one after another, for a partition that has records of which none come.
+
+Before 3.8, Kafka cancels a read from its remote tier when the fetch's wait is over, and the next fetch starts it anew.
+"""
 ROUND_S: Final = 0.2
 """Between fetches that leave nothing behind: each partition with records costs a request and a sync here."""
 ANSWER_S: Final = 40.0
@@ -85,8 +90,9 @@ class Fetcher:
                 await (self._wait_for_writes() if is_any_left_out else asyncio.sleep(ROUND_S))
                 continue
             is_hurried = is_any_left_out or self._context.has_goals
+            wait_ms = max(SHORT_WAIT_MS if is_hurried else WAIT_MS, *(one.feed.fetch_wait_ms for one in asked))
             try:
-                pause_s = await self._round(asked, SHORT_WAIT_MS if is_hurried else WAIT_MS)
+                pause_s = await self._round(asked, wait_ms)
             except Failure as failure:
                 for one in asked:
                     self._fail(one, failure)
@@ -119,7 +125,9 @@ class Fetcher:
                 one.feed.goal = offset
             return None
         connection = self._context.source.connection(self._broker_id, for_fetches=True)
+        began_s = self._loop.time()
         answer: FetchResponse = await connection.ask(ApiKey.FETCH, _request(asked, wait_ms), timeout_s=ANSWER_S)
+        has_timed_out = self._loop.time() - began_s >= 0.9 * wait_ms / 1000  # the source's timer may be a little early
         if answer.error_code:
             raise refusal(answer.error_code, needs="Read on the topic")
         is_by_id = connection.version(ApiKey.FETCH) >= IDS_SINCE
@@ -133,6 +141,7 @@ class Fetcher:
         if not is_by_id:
             answered = await self._of_same_topics(answered)
         is_behind = self._take(answered)
+        _adjust_waits(answered, wait_ms, has_timed_out=has_timed_out)
         if unbounded := [one for one, _ in answered if one.mirror.needs_bounds and not one.feed.is_stopped]:
             await self._find_bounds([one._replace(offset=one.mirror.fetch_offset) for one in unbounded])
         if answer.throttle_time_ms:
@@ -209,6 +218,20 @@ class Fetcher:
             feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.take_s()
             if failure.exit_code is ExitCode.UNAVAILABLE:
                 context.leaders_are_stale.set()
+
+
+def _adjust_waits(answered: Iterable[tuple[_Asked, PartitionData]], wait_ms: int, *, has_timed_out: bool) -> None:
+    """Wait longer for the partitions whose records have not come in time, until they have caught up.
+
+    A long wait costs nothing while a partition is behind, because the source answers as soon as it has read records.
+    An early answer without a partition's records means only that other partitions have taken its turn.
+    """
+    longer_ms = next((step_ms for step_ms in REMOTE_WAITS_MS if step_ms > wait_ms), REMOTE_WAITS_MS[-1])
+    for asked, data in answered:
+        if data.error_code or asked.mirror.fetch_offset >= data.last_stable_offset:
+            asked.feed.fetch_wait_ms = 0
+        elif has_timed_out and not data.records:
+            asked.feed.fetch_wait_ms = longer_ms
 
 
 def _full_leaders(feeds: Iterable[PartitionFeed]) -> set[int | None]:

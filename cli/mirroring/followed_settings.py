@@ -1,45 +1,170 @@
-"""Which settings of a topic at the source a mirror gets (pure).
+"""Which settings of the source's topics and groups a mirror copies (pure).
 
-Those that decide which records a topic keeps or takes are copied as they are in force, also from the brokers' defaults:
-this cluster's defaults could delete what the source keeps. Others are copied if the topic has them itself, except those
-about the source's disks and replicas.
+M5: a setting that decides which records a topic keeps or takes, or which a group gets, is the same here or is named.
+The tables have a rule for each setting of Kafka 2.8 to 4.3 and of Kraft, and a test fails for a new one without a rule.
+A setting of a later Kafka is treated as `NAMED`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, TOPIC_CONFIGS, canonical
+from metadata import group_configs, topic_configs
+from metadata.group_configs import GROUP_CONFIGS
+from metadata.integers import MAX_INT64
+from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
+from wire.errors import RefusedError
 from wire.messages.describe_configs import DescribeConfigsResourceResult
 
-IN_FORCE: Final = frozenset({
-    "cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms",
-    "max.compaction.lag.ms", "max.message.bytes", "message.timestamp.type", "message.timestamp.before.max.ms",
-    "message.timestamp.after.max.ms",
-})  # fmt: skip
-_NEVER: Final = ("flush.", MIN_IN_SYNC, "unclean.", "remote.", "local.", MIRROR_SOURCE, "leader.", "follower.")
-"""The beginnings of keys; the last two are throttles."""
-_SET_ON_THE_TOPIC: Final = 1
-"""Kafka's DYNAMIC_TOPIC_CONFIG."""
+
+class Rule(Enum):
+    IN_FORCE = auto()
+    """Copied also if it comes from the brokers' defaults, because the defaults here could differ."""
+    SWITCH = auto()
+    """As `IN_FORCE`, for a flag that is off unless the topic has it. While it is off, it is deleted here."""
+    OWN = auto()
+    """Copied if the topic or group has it itself. It changes no record's fate."""
+    TRANSLATED = auto()
+    """It has another name here."""
+    NAMED = auto()
+    """Not copied, and named if the source has changed it. It is about that cluster's disks, replicas or protocols."""
+
+
+def _rules(keys_by_rule: Mapping[Rule, str]) -> dict[str, Rule]:
+    return {key: rule for rule, keys in keys_by_rule.items() for key in keys.split()}
+
+
+TOPIC_RULES: Final = _rules(
+    {
+        # Retention and compaction work on whole segments, so all that closes a segment decides what a topic keeps.
+        Rule.IN_FORCE: """
+            cleanup.policy retention.ms retention.bytes
+            delete.retention.ms min.compaction.lag.ms max.compaction.lag.ms min.cleanable.dirty.ratio
+            segment.ms segment.bytes segment.index.bytes index.interval.bytes
+            max.message.bytes message.timestamp.type message.timestamp.before.max.ms message.timestamp.after.max.ms
+        """,
+        Rule.SWITCH: """
+            confluent.key.schema.validation confluent.value.schema.validation schema.validation.payload
+            errors.deadletterqueue.group.enable
+        """,
+        Rule.OWN: """
+            compression.type compression.gzip.level compression.lz4.level compression.zstd.level
+            file.delete.delay.ms preallocate
+        """,
+        Rule.TRANSLATED: "message.timestamp.difference.max.ms internal.segment.bytes",
+        # `segment.jitter.ms` would be accepted here, but without its effect.
+        Rule.NAMED: """
+            flush.messages flush.ms min.insync.replicas unclean.leader.election.enable
+            remote.storage.enable remote.log.copy.disable remote.log.delete.on.disable
+            local.retention.ms local.retention.bytes
+            leader.replication.throttled.replicas follower.replication.throttled.replicas
+            message.format.version message.downconversion.enable segment.jitter.ms mirror.source
+        """,
+    }
+)
+GROUP_RULES: Final = _rules(
+    {
+        # A lock that ends counts as a delivery, so its duration decides which jobs use up their deliveries.
+        Rule.IN_FORCE: """
+            share.auto.offset.reset share.isolation.level share.delivery.count.limit share.retry.delays.ms
+            share.record.lock.duration.ms share.renew.acknowledge.enable share.partition.max.record.locks
+            errors.deadletterqueue.topic.name errors.deadletterqueue.copy.record.enable
+        """,
+        Rule.OWN: """
+            consumer.session.timeout.ms consumer.heartbeat.interval.ms
+            consumer.assignment.interval.ms consumer.assignor.offload.enable
+            share.session.timeout.ms share.heartbeat.interval.ms
+            share.assignment.interval.ms share.assignor.offload.enable
+        """,
+        Rule.NAMED: """
+            streams.session.timeout.ms streams.heartbeat.interval.ms streams.assignment.interval.ms
+            streams.initial.rebalance.delay.ms streams.num.standby.replicas
+        """,
+    }
+)
+_TIMESTAMP_LIMITS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
+_OWN_SOURCES: Final = frozenset({1, 8})
+"""Kafka's DYNAMIC_TOPIC_CONFIG and DYNAMIC_GROUP_CONFIG."""
+_BUILT_IN_DEFAULT: Final = 5
+"""Kafka's DEFAULT_CONFIG."""
 
 
 class FollowedSettings(NamedTuple):
     values: dict[str, str]
     left_out: list[str]
-    """The keys of the topic's own settings that are not copied."""
+    """The keys to name."""
+    switched_off: list[str]
+    """The keys that a topic must not have here."""
+    own: set[str]
+    """The keys that the topic or group has itself."""
 
 
-def followed_settings(entries: Iterable[DescribeConfigsResourceResult]) -> FollowedSettings:
+def followed_topic_settings(entries: Iterable[DescribeConfigsResourceResult]) -> FollowedSettings:
     """A value in force that this cluster refuses is among the values: the topic is not mirrored without it."""
-    found = FollowedSettings({}, [])
+    followed, translated = FollowedSettings({}, [], [], set()), {}
     for entry in entries:
-        key, value = entry.name, entry.value
-        if value is not None and key in IN_FORCE:
-            is_unlimited = key.startswith("retention.") and value.startswith("-")  # Kafka takes any negative number
-            found.values[key] = "-1" if is_unlimited else value
-        elif entry.config_source == _SET_ON_THE_TOPIC:
-            config = None if key.startswith(_NEVER) else TOPIC_CONFIGS.get(key)
-            if config is not None and value is not None and canonical(config, value) is not None:
-                found.values[key] = value
-            else:
-                found.left_out.append(key)
-    return found
+        key, value, rule = entry.name, entry.value, TOPIC_RULES.get(entry.name)
+        is_own = entry.config_source in _OWN_SOURCES
+        if value is None or rule is None or rule is Rule.NAMED:
+            if _is_changed(entry, TOPIC_CONFIGS):
+                followed.left_out.append(key)
+        elif rule is Rule.TRANSLATED:
+            translated[key] = value
+        elif rule is Rule.SWITCH and value == "false" and not is_own:
+            followed.switched_off.append(key)
+        elif rule is not Rule.OWN:
+            followed.values[key] = _as_taken_here(TOPIC_CONFIGS[key], value)
+        elif is_own and topic_configs.canonical(TOPIC_CONFIGS[key], value) is not None:
+            followed.values[key] = value
+        elif is_own:
+            followed.left_out.append(key)
+    _translate(translated, followed.values)
+    return followed
+
+
+def _translate(translated: Mapping[str, str], values: dict[str, str]) -> None:
+    # Before 3.6 Kafka has one limit for both directions. Until 3.9 that one holds for a direction without a limit.
+    if (limit_ms := translated.get("message.timestamp.difference.max.ms")) is not None:
+        values.update({key: limit_ms for key in _TIMESTAMP_LIMITS if values.get(key) in (None, str(MAX_INT64))})
+    if (size_bytes := translated.get("internal.segment.bytes")) is not None:
+        values["segment.bytes"] = _as_taken_here(TOPIC_CONFIGS["segment.bytes"], size_bytes)
+
+
+def _as_taken_here(config: TopicConfig, value: str) -> str:
+    """Spell a value so that this cluster takes it, with the same effect."""
+    try:
+        if config.type is ConfigType.DOUBLE:
+            return f"{Decimal(value):f}"  # release 0.2.0 takes no exponent
+        # Kafka takes any negative number for "no limit", and an index that is too small for a single entry.
+        if config.name.startswith(("retention.", "segment.")) and int(value) < config.minimum:
+            return str(config.minimum)
+    except (ValueError, ArithmeticError):
+        pass  # the cluster refuses it, with the reason
+    return value
+
+
+def followed_group_settings(entries: Iterable[DescribeConfigsResourceResult], *, is_share: bool) -> FollowedSettings:
+    """The values are in canonical text. The source describes the settings of share groups for every name."""
+    followed = FollowedSettings({}, [], [], set())
+    for entry in entries:
+        key, rule = entry.name, GROUP_RULES.get(entry.name, Rule.NAMED)
+        if entry.config_source in _OWN_SOURCES:
+            followed.own.add(key)
+        elif not (is_share and rule is Rule.IN_FORCE):
+            if is_share and key not in GROUP_RULES and _is_changed(entry, GROUP_CONFIGS):
+                followed.left_out.append(key)
+            continue
+        try:
+            followed.values[key] = group_configs.validate(key, entry.value or "")
+        except RefusedError:  # an unknown key too
+            followed.left_out.append(key)
+    return followed
+
+
+def _is_changed(entry: DescribeConfigsResourceResult, configs: Mapping[str, TopicConfig]) -> bool:
+    """Whether the topic or group has the setting itself, or the source's brokers have another default than ours."""
+    if entry.config_source in _OWN_SOURCES:
+        return True
+    config = configs.get(entry.name)
+    return entry.config_source != _BUILT_IN_DEFAULT and (config is None or entry.value != config.default)

@@ -1,8 +1,8 @@
 """Copies the offsets of the source's groups, for the partitions that are mirrored.
 
 M4: an offset is capped at the end of the copy, so it passes no record that the group has not read, and the coordinator
-takes it only if it is ahead and the group has no members here. M3: it has no leader epoch; with the source's, a Java
-consumer would read nothing.
+takes it only if it is ahead, and the group has neither members here nor an offset that was set here. What stays
+different is named. M3: an offset has no leader epoch; with the source's, a Java consumer would read nothing.
 """
 
 import asyncio
@@ -11,13 +11,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from broker.steps import runs
-from cli.client.http_client import RequestFailure
-from cli.copying.group_requests import COMMIT, QUEUE_RESTORE, offsets_at_once
+from cli.client.cluster_partitions import Row, key_of
+from cli.client.http_client import CLUSTER, RequestFailure
+from cli.copying.group_requests import COMMIT, QUEUE_RESTORE, group_text, offsets_at_once
 from cli.mirroring.feed import PartitionFeed
+from cli.mirroring.group_settings import GroupSettingsFollower
+from cli.mirroring.offset_differences import Difference, Key, OffsetDifferences
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from metadata.group_configs import SHARE_START
+from metadata.image import SAFEGUARDS_METADATA_VERSION
 from wire.messages import ApiKey
 from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest
@@ -29,9 +34,11 @@ MANY_GROUPS_SINCE: Final = 8
 GROUP_NOT_EMPTY: Final = 40905
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 ALL_GROUPS: Final = "the groups"
+ALL_SETTINGS: Final = "the settings of groups"
+GUESSED: Final = -1
+"""In place of a sent offset: the source had none, and the partition has been dealt with."""
 _NEEDS: Final = "Describe on the group"
 
-Key = tuple[str, int]
 _Entry = tuple[str, int, int, int, str]
 """Topic, partition, error code, offset and metadata."""
 
@@ -47,6 +54,8 @@ class SourceGroup(NamedTuple):
     is_share: bool
     """Its offsets are then the first unfinished ones."""
     offsets: dict[Key, SourceOffset]
+    unstarted: list[Key]
+    """The partitions that a share group reads, and for which the source has stored no start offset."""
 
 
 class GroupCopier:
@@ -59,23 +68,27 @@ class GroupCopier:
         is_selected: Callable[[str], object],
     ) -> None:
         self.groups: dict[str, SourceGroup] = {}
-        """Those with an offset in a mirrored partition, as of the last round."""
+        """Those that read a mirrored partition, as of the last round."""
         self._source = source
         self._target = target
         self._troubles = troubles
         self._feeds = feeds
         self._is_selected = is_selected
-        self._reached: dict[str, dict[Key, int]] = {}
-        """By group, the offsets that it is known to have reached here."""
+        self._settings = GroupSettingsFollower(source, target, troubles, is_selected)
+        self._differences = OffsetDifferences(troubles)
+        self._sent: dict[str, dict[Key, int]] = {}
+        """By group, the last offsets that this cluster has taken or declined."""
+        self._listed: list[str] = []
+        """All selected groups of the source, also those whose offsets it refuses to show."""
         self._due_s: dict[str, float] = {}
         self._failures: dict[str, Failure] = {}
         """Of this round, by subject."""
 
     def forget(self, topic: str) -> None:
         """Call it when a topic is not mirrored any more: it may be deleted here, with its offsets."""
-        for reached in self._reached.values():
-            for key in [key for key in reached if key[0] == topic]:
-                del reached[key]
+        for sent in self._sent.values():
+            for key in [key for key in sent if key[0] == topic]:
+                del sent[key]
 
     async def copy(self, *, is_last: bool = False) -> bool:
         """One round; returns whether something has failed for a reason that may pass.
@@ -83,28 +96,46 @@ class GroupCopier:
         `is_last`: wait for the offsets that stopped groups have in open transactions.
         """
         earlier, self._failures = self._failures, {}
-        found = await asyncio.gather(*(self._read(one, is_last=is_last) for one in self._source.broker_ids))
-        self.groups = {group.group_id: group for some in found for group in some if group.offsets}
+        self.groups = await self._read_all(is_last=is_last)
         if not self._failures:
-            self._reached = {name: reached for name, reached in self._reached.items() if name in self.groups}
+            self._sent = {name: sent for name, sent in self._sent.items() if name in self.groups}
         self._check_coordinators()
         now_s = time.monotonic()
         self._due_s = {} if is_last else {name: due_s for name, due_s in self._due_s.items() if due_s > now_s}
-        self._failures |= {subject: earlier[subject] for name in self._due_s if (subject := f"group {name}") in earlier}
+        self._failures |= {subject: earlier[subject] for name in self._due_s if (subject := _subject(name)) in earlier}
+        try:
+            await self._settings.follow({name for name, group in self.groups.items() if group.is_share})
+        except Failure as failure:
+            self._failures[ALL_SETTINGS] = failure
         try:
             await self._commit_all([group for name, group in self.groups.items() if name not in self._due_s])
         except Failure as failure:
             self._failures[ALL_GROUPS] = failure
+        await self._settle_doubts()
+        self._differences.end_round()
         for subject in earlier.keys() - self._failures.keys():
             self._troubles.clear(subject)
         for subject, found_failure in sorted(self._failures.items()):
             self._troubles.note(subject, found_failure)
         return any(one.exit_code is ExitCode.UNAVAILABLE for one in self._failures.values())
 
+    @property
+    def failed_groups(self) -> list[str]:
+        """The groups that the last round could not copy."""
+        return sorted(name for name in self._listed if _subject(name) in self._failures)
+
+    @property
+    def _marks_own_offsets(self) -> bool:
+        return self._target.metadata_version >= SAFEGUARDS_METADATA_VERSION
+
+    def share_groups(self) -> list[str]:
+        """Their names for a message."""
+        return sorted(group_text(name) for name, group in self.groups.items() if group.is_share and group.offsets)
+
     def capped_groups(self) -> list[str]:
-        """The stopped groups that have read records which are not copied yet."""
+        """The stopped groups that have read records which are not copied yet, for a message."""
         return sorted(
-            name
+            group_text(name)
             for name, group in self.groups.items()
             if group.is_stopped
             and any(
@@ -120,6 +151,20 @@ class GroupCopier:
         topic = self._source.topics.get(OFFSETS_TOPIC)
         if topic is not None and any(one.broker_id not in self._source.broker_ids for one in topic.leaders):
             self._failures[ALL_GROUPS] = Failure("some have no coordinator at the source", ExitCode.UNAVAILABLE)
+
+    async def _read_all(self, *, is_last: bool) -> dict[str, SourceGroup]:
+        by_broker = await asyncio.gather(*(self._read(broker, is_last=is_last) for broker in self._source.broker_ids))
+        self._listed = [group.group_id for groups in by_broker for group in groups]
+        return {group.group_id: group for groups in by_broker for group in groups if group.offsets or group.unstarted}
+
+    async def _settle_doubts(self) -> None:
+        """Read the source again, if a copied offset seems to be ahead of it."""
+        if self._differences.doubts:
+            groups = await self._read_all(is_last=False)
+            for name in list(self._differences.doubts):
+                if name in groups or not self._failures:
+                    offsets = groups[name].offsets if name in groups else {}
+                    self._differences.settle_doubts(name, {key: there.offset for key, there in offsets.items()})
 
     async def _read(self, broker_id: int, *, is_last: bool) -> list[SourceGroup]:
         """The groups that a broker coordinates."""
@@ -173,56 +218,126 @@ class GroupCopier:
         return found
 
     def _group_of(self, listed: ListedGroup, error_code: int, entries: Iterable[_Entry]) -> SourceGroup:
-        offsets = {}
+        offsets, unstarted = {}, []
         for topic, partition, code, offset, metadata in entries:
             if (topic, partition) in self._feeds:
                 error_code = error_code or code
                 if not code and offset >= 0:
                     offsets[topic, partition] = SourceOffset(offset, metadata)
+                elif not code and _is_share(listed):
+                    unstarted.append((topic, partition))
         if error_code:
-            self._failures[f"group {listed.group_id}"] = refusal(error_code, needs=_NEEDS)
-        return SourceGroup(listed.group_id, _is_stopped(listed), _is_share(listed), offsets)
+            self._failures[_subject(listed.group_id)] = refusal(error_code, needs=_NEEDS)
+        return SourceGroup(listed.group_id, _is_stopped(listed), _is_share(listed), offsets, unstarted)
 
     # ---- this cluster
 
     async def _commit_all(self, groups: Iterable[SourceGroup]) -> None:
-        moves = {group.group_id: ahead for group in groups if (ahead := self._ahead(group))}
+        moves = {group.group_id: due for group in groups if (due := self._changed(group) | self._guesses(group))}
         if not moves:
             return
-        feeds = {key: self._feeds[key] for ahead in moves.values() for key in ahead}
+        feeds = {key: self._feeds[key] for due in moves.values() for key in due}
         ids = await self._source.topic_ids({topic for topic, _ in feeds})  # offsets name their topics
         same = {
             key for key, feed in feeds.items() if ids.get(feed.topic) == feed.topic_id and self._feeds.get(key) is feed
         }
         await asyncio.gather(
             *(
-                self._commit(name, {key: one for key, one in ahead.items() if key in same})
-                for name, ahead in moves.items()
+                self._commit(self.groups[name], {key: one for key, one in due.items() if key in same})
+                for name, due in moves.items()
             )
         )
 
-    def _ahead(self, group: SourceGroup) -> dict[Key, SourceOffset]:
-        """The capped offsets that the group may not have reached here."""
-        reached, ahead = self._reached.get(group.group_id, {}), {}
-        for key, one in group.offsets.items():
-            if one.offset > reached.get(key, -1) and (feed := self._feeds.get(key)) is not None:
-                offset = None if feed.mirror is None else feed.mirror.capped(one.offset)
-                if offset is not None and offset > reached.get(key, -1):
-                    ahead[key] = SourceOffset(offset, one.metadata)
-        return ahead
+    def _changed(self, group: SourceGroup) -> dict[Key, SourceOffset]:
+        """The capped offsets that this cluster has not got yet. A lower one is sent too, to learn of the difference."""
+        sent, changed = self._sent.get(group.group_id, {}), {}
+        for key, there in group.offsets.items():
+            if there.offset != sent.get(key) and (feed := self._feeds.get(key)) is not None:
+                offset = None if feed.mirror is None else feed.mirror.capped(there.offset)
+                if offset is not None and offset != sent.get(key):
+                    changed[key] = SourceOffset(offset, there.metadata)
+        return changed
 
-    async def _commit(self, group_id: str, offsets: Mapping[Key, SourceOffset]) -> None:
+    def _guesses(self, group: SourceGroup) -> dict[Key, SourceOffset]:
+        """Where a share group begins in the partitions for which the source has no start offset.
+
+        Kafka stores none until the group has finished a job there. With `latest` the best guess is the present end:
+        left to its first worker here, the group would skip all jobs that come until then.
+        """
+        if not group.unstarted or ALL_SETTINGS in self._failures:
+            return {}
+        sent, start = self._sent.setdefault(group.group_id, {}), self._settings.start_of(group.group_id)
+        mirrors = {
+            key: feed.mirror
+            for key in group.unstarted
+            if key not in sent and (feed := self._feeds.get(key)) and feed.mirror and _has_caught_up(feed)
+        }
+        if self._marks_own_offsets and start in ("latest", "earliest"):
+            return {key: SourceOffset(copy.end_offset if start == "latest" else 0, "") for key, copy in mirrors.items()}
+        if start in (None, "latest"):  # with the others, the first worker begins here as it would at the source
+            self._differences.name_unstarted(group.group_id, mirrors, f"by {SHARE_START} when its first worker comes")
+        sent.update(dict.fromkeys(mirrors, GUESSED))
+        return {}
+
+    async def _commit(self, group: SourceGroup, offsets: Mapping[Key, SourceOffset]) -> None:
+        group_id, kept = group.group_id, dict[Key, Row]()
+        sent: dict[Key, int] = {}
         try:
             for some in runs(offsets.items(), offsets_at_once(group_id)):
-                await self._target.send("POST", *_commit_request(self.groups[group_id], some))
-                self._reached.setdefault(group_id, {}).update((key, one.offset) for key, one in some)
+                kept |= await self._send(group, some)
+                sent.update((key, copy.offset) for key, copy in some)
         except Failure as failure:
             if failure.exit_code is not ExitCode.UNAVAILABLE:
                 self._due_s[group_id] = time.monotonic() + REFUSED_PAUSE_S
             if isinstance(failure, RequestFailure) and failure.error_code == GROUP_NOT_EMPTY:
-                self._troubles.notice_once(f"Group {group_id} has members here, so it keeps its own offsets.")
+                name = group_text(group_id)
+                self._troubles.notice_once(f"Group {name} has members here, so it keeps its own offsets.")
             else:
-                self._failures[f"group {group_id}"] = failure
+                self._failures[_subject(group_id)] = failure
+        guesses = {key: offset for key, offset in sent.items() if key not in group.offsets}
+        self._sent.setdefault(group_id, {}).update(sent | dict.fromkeys(guesses, GUESSED))
+        self._name_differences(group, kept, guesses)
+
+    async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, Row]:
+        """Returns the offsets that the group keeps instead."""
+        if not self._marks_own_offsets:
+            self._troubles.warn_once(
+                "this cluster can't tell copied offsets from those that were set here, so a group that was set back "
+                "here is moved forward again, and no difference is named: upgrade all nodes, then run "
+                "`kraft cluster upgrade`"
+            )
+            await self._target.send("POST", *_only_forward_request(group, offsets))
+            return {}
+        rows = [
+            {"topic_name": key[0], "partition_id": key[1], **copy._asdict(), "is_guess": key not in group.offsets}
+            for key, copy in offsets
+        ]
+        document = {"group_id": group.group_id, "is_share": group.is_share, "offsets": rows}
+        answer = await self._target.send("POST", f"{CLUSTER}/group-offsets:copy", document)
+        return {key_of(row): row for row in answer["kept"]}
+
+    def _name_differences(self, group: SourceGroup, kept: Mapping[Key, Row], guesses: Mapping[Key, int]) -> None:
+        for are_own in (True, False):
+            differences = [
+                Difference(key, row["offset"], group.offsets[key].offset)
+                for key, row in kept.items()
+                if key in group.offsets and row["is_own"] is are_own
+            ]
+            self._differences.note(group.group_id, differences, are_own=are_own)
+        skipping = []
+        for key, guess in guesses.items():
+            row, feed = kept.get(key, {"offset": guess, "is_own": False}), self._feeds.get(key)
+            if not row["is_own"] and feed and feed.mirror and row["offset"] > feed.mirror.start_offset:
+                skipping.append(key)
+        self._differences.name_unstarted(group.group_id, skipping, "at the end that the mirror first saw")
+
+
+def _subject(group_id: str) -> str:
+    return f"group {group_text(group_id)}"
+
+
+def _has_caught_up(feed: PartitionFeed) -> bool:
+    return feed.is_idle and (feed.has_read_all or (feed.mirror is not None and feed.mirror.lag == 0))
 
 
 def _is_stopped(group: ListedGroup) -> bool:
@@ -233,8 +348,10 @@ def _is_share(group: ListedGroup) -> bool:
     return group.group_type.lower() == "share"
 
 
-def _commit_request(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> tuple[str, Mapping[str, Any]]:
-    """The path and the body."""
+def _only_forward_request(
+    group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]
+) -> tuple[str, Mapping[str, Any]]:
+    """The path and the body for a cluster before metadata version 5."""
     if group.is_share:
         rows = [{"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets]
         return QUEUE_RESTORE.request(group.group_id, {"partitions": rows, "only_forward": True})

@@ -15,6 +15,7 @@ from cli.client.cluster_partitions import Row
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import names_text, time_text
 from cli.mirroring.acls import AclCopier
+from cli.mirroring.broker_settings import name_broker_settings
 from cli.mirroring.feed import HERE, PartitionFeed, Totals, new_backoff
 from cli.mirroring.fetcher import AT_SOURCE, FetchContext, Fetcher
 from cli.mirroring.groups import GroupCopier
@@ -129,6 +130,7 @@ class MirrorRun:
             self._start(
                 self._every(GROUPS_S if subject == SCHEMAS else TOPICS_S, partial(self._attempt, subject, step))
             )
+        self._start(name_broker_settings(self.source, self.target, self.troubles))
         self._start(self._every(GROUPS_S, self.groups.copy))
         while True:
             self._totals.topics_are_stale.clear()
@@ -166,6 +168,7 @@ class MirrorRun:
         """As `run_on`, with the groups' offsets after the records. What is missing afterwards has a trouble."""
         for subject, step in self._steps.items():
             await self._complete(subject, step)
+        await name_broker_settings(self.source, self.target, self.troubles)
         await self._copy_to_ends()
         if SCHEMAS in self._steps:  # again, for the last records
             await self._complete(SCHEMAS, self._steps[SCHEMAS])
@@ -175,6 +178,11 @@ class MirrorRun:
         if capped := self.groups.capped_groups():
             self._progress.warn(
                 f"these groups are ahead of the copy, and would read records again: {names_text(capped)}"
+            )
+        if shared := self.groups.share_groups():
+            self._progress.notice(
+                "These share groups go on at the start offsets that the source has stored, so jobs that they have "
+                f"finished may run again: {names_text(shared)}."
             )
 
     async def _copy_to_ends(self) -> None:

@@ -6,6 +6,8 @@ and a mirror may run meanwhile.
 
 import asyncio
 import contextlib
+import re
+import shlex
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -15,6 +17,7 @@ from broker.errors import ExpectedOffsetError
 from cli.client.cluster_partitions import Row, list_partitions, topic_path
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import lines_text, names_text
+from cli.copying.group_requests import group_text
 from cli.mirroring.feed import new_backoff
 from cli.mirroring.mirror_run import MirrorRun
 from cli.mirroring.mirror_source import mirrored_cluster_id
@@ -27,6 +30,7 @@ from wire.messages.list_offsets import LATEST_TIMESTAMP
 QUIET_S: Final = 2.0
 OPENING_S: Final = 3.0
 """How long to wait until the leaders know of a promotion."""
+PATTERN_SHOWN_MAX: Final = 400
 NOT_PROMOTED: Final = "nothing was promoted"
 
 Key = tuple[str, int]
@@ -64,18 +68,28 @@ async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float)
     await run.copy_once()
     run.troubles.show(is_last=True)
     if run.troubles.shown:
-        raise Failure(f"the copy is not complete: {NOT_PROMOTED}")
+        raise Failure(f"the copy is not complete: {NOT_PROMOTED}{_advice_on_groups(run.groups.failed_groups)}")
     _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
     for key, ends in first.items():
         if key[0] in run.topics.mirrored and (
             (mirror := run.feeds[key].mirror) is None or mirror.end_offset != ends.high_watermark
         ):
             raise Failure(f"{key[0]}-{key[1]} has changed meanwhile, and {NOT_PROMOTED}: try again", ExitCode.CONFLICT)
-    if running := sorted(name for name, group in run.groups.groups.items() if not group.is_stopped):
+    if running := sorted(group_text(name) for name, group in run.groups.groups.items() if not group.is_stopped):
         run.troubles.notice_once(
             f"These groups have members at the source, and will read again here what they read there from now on: "
             f"{names_text(running)}."
         )
+
+
+def _advice_on_groups(group_ids: Sequence[str]) -> str:
+    """How to promote without these groups, which can't be copied."""
+    if not group_ids:
+        return ""
+    pattern = f"(?s)(?!({'|'.join(map(re.escape, group_ids))})$).*"
+    is_shown = len(pattern) <= PATTERN_SHOWN_MAX and pattern.isprintable()
+    option = f"--groups {shlex.quote(pattern)}" if is_shown else "a pattern in --groups that does not match them"
+    return f"; to leave out the groups that can't be copied, give {option}"
 
 
 def _check_sources(run: MirrorRun, rows: Mapping[str, Row]) -> None:

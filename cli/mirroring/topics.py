@@ -14,7 +14,7 @@ from broker.steps import runs
 from cli.client.cluster_partitions import Row, list_brokers, list_partitions, topic_path
 from cli.client.http_client import CLUSTER, RequestFailure
 from cli.copying.checkpoint_texts import names_text
-from cli.mirroring.followed_settings import FollowedSettings, followed_settings
+from cli.mirroring.followed_settings import FollowedSettings, followed_topic_settings
 from cli.mirroring.mirror_source import mirror_source_text, mirrored_cluster_id
 from cli.mirroring.source import Source, SourceTopic, refusal
 from cli.mirroring.target import Target
@@ -170,7 +170,7 @@ class TopicFollower:
             for one in answer.results:
                 needs = "DescribeConfigs on the topic"
                 found[one.resource_name] = (
-                    refusal(one.error_code, needs=needs) if one.error_code else followed_settings(one.configs)
+                    refusal(one.error_code, needs=needs) if one.error_code else followed_topic_settings(one.configs)
                 )
         return found
 
@@ -212,9 +212,8 @@ class TopicFollower:
         mirrored = mirrored or MirroredTopic(source=topic, topic_id=row["topic_id"])
         if settings is not None and settings.values != mirrored.settings:
             changes: list[Row] = [{"name": key, "value": value} for key, value in settings.values.items()]
-            changes += [
-                {"name": key, "operation": "DELETE"} for key in mirrored.settings or () if key not in settings.values
-            ]
+            gone = {*(mirrored.settings or ()), *settings.switched_off} - settings.values.keys()
+            changes += [{"name": key, "operation": "DELETE"} for key in sorted(gone)]
             await self.target.send("POST", f"{topic_path(topic.name)}/configs:alter", {"data": changes})
             mirrored.settings = settings.values
         if row["partitions_count"] < len(topic.leaders):

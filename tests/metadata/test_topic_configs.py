@@ -29,7 +29,7 @@ def test_every_default_is_allowed(config):
         ("segment.jitter.ms", "-1", "from 0 to"),
         ("min.cleanable.dirty.ratio", "1.5", "a number from 0 to 1"),
         ("min.cleanable.dirty.ratio", "nan", "a number from 0 to 1"),
-        ("min.cleanable.dirty.ratio", "1e-1", "a number from 0 to 1"),
+        ("min.cleanable.dirty.ratio", "1e1", "a number from 0 to 1"),
         ("delete.retention.ms", "-1", "from 0 to"),
         ("compression.type", "brotli", "one of producer, uncompressed, gzip, snappy, lz4, zstd"),
         ("message.timestamp.type", "createtime", "one of CreateTime, LogAppendTime"),
@@ -95,3 +95,9 @@ def test_an_acknowledged_record_is_synced_unless_the_topic_relaxed_it():
     assert not topic_configs.counts_unsynced_offsets({}, {})
     assert topic_configs.counts_unsynced_offsets({}, {"flush.messages": "2"})
     assert not topic_configs.counts_unsynced_offsets({"flush.messages": "1"}, {"flush.messages": "2"})
+
+
+@pytest.mark.parametrize("text", ["1.0E-4", "0.00001", "0.00012345678901234567", "4.9E-324", "1e0"])
+def test_a_small_number_is_taken_as_java_prints_it_and_again_as_it_is_stored(text):
+    stored = validate("min.cleanable.dirty.ratio", text)
+    assert (float(text), stored) == (float(stored), validate("min.cleanable.dirty.ratio", stored))

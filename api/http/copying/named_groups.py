@@ -42,7 +42,8 @@ async def post_commit(request: web.Request) -> web.StreamResponse:
         await commit_wanted(received, wanted)
         return no_content()
 
-    return await at_coordinator(request, commit, makes_topic=True, received=_received(request, wanted.group_id, body))
+    received = named_group_request(request, wanted.group_id, body)
+    return await at_coordinator(request, commit, makes_topic=True, received=received)
 
 
 async def post_restore(request: web.Request) -> web.StreamResponse:
@@ -54,7 +55,8 @@ async def post_restore(request: web.Request) -> web.StreamResponse:
     async def restore(received: GroupRequest) -> web.StreamResponse:
         return await restore_wanted(received, wanted)
 
-    return await at_coordinator(request, restore, makes_topic=True, received=_received(request, wanted.group_id, body))
+    received = named_group_request(request, wanted.group_id, body)
+    return await at_coordinator(request, restore, makes_topic=True, received=received)
 
 
 async def post_configs(request: web.Request) -> web.StreamResponse:
@@ -64,7 +66,8 @@ async def post_configs(request: web.Request) -> web.StreamResponse:
     return await group_configs.of_group.alter(request, wanted.group_id, alteration_of(wanted))
 
 
-def _received(request: web.Request, group_id: str, body: bytes) -> GroupRequest:
+def named_group_request(request: web.Request, group_id: str, body: bytes) -> GroupRequest:
+    """Check the name that the body gives, and the client's right to use that group."""
     _check_group(group_id)
     return GroupRequest(request, context_of(request), group_id, body)
 

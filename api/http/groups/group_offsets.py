@@ -7,7 +7,7 @@ replicas have it (acks=all); a reset never sets an offset outside of the log.
 
 import asyncio
 import datetime as dt
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import starmap
 from typing import Annotated, Any, Final, Literal, TypeVar
 
@@ -169,27 +169,46 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
 
 async def commit_wanted(received: GroupRequest, wanted: GroupOffsetCommit) -> dict[TopicPartition, CommittedOffset]:
     """Check and commit the offsets of a request; returns those that were committed."""
-    metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
-    offsets: dict[TopicPartition, CommittedOffset] = {}
-    pace = Pace()
-    for one in wanted.offsets:
-        await pace.pause_if_due()
-        partition = find_topic_partition(received.context, one.topic_name, one.partition_id)
-        if partition in offsets:
-            raise bad_request(f"offsets names partition {one.partition_id} of {one.topic_name!r} twice: name it once")
-        if len(one.metadata.encode()) > metadata_bytes_max:
-            raise bad_request(f"metadata of {one.topic_name}-{one.partition_id} is above {metadata_bytes_max} bytes")
-        offsets[partition] = CommittedOffset(one.offset, one.leader_epoch, one.metadata)
+    offsets = await check_offsets(
+        received,
+        (
+            (row.topic_name, row.partition_id, CommittedOffset(row.offset, row.leader_epoch, row.metadata))
+            for row in wanted.offsets
+        ),
+    )
     if wanted.only_forward:
-        return await _commit_forward(received, offsets)
+        return await commit_forward(received, offsets, lambda partition, old: old.offset < offsets[partition].offset)
     await commit(received, offsets)
     return offsets
 
 
-async def _commit_forward(
-    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]
+async def check_offsets(
+    received: GroupRequest, rows: Iterable[tuple[str, int, CommittedOffset]]
 ) -> dict[TopicPartition, CommittedOffset]:
-    """Commit and return those that are ahead of the group's; compared and committed in one step (M4)."""
+    """Return the offsets of a request by partition; a row has the topic, the partition and the offset."""
+    metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
+    offsets: dict[TopicPartition, CommittedOffset] = {}
+    pace = Pace()
+    for topic_name, index, offset in rows:
+        await pace.pause_if_due()
+        partition = find_topic_partition(received.context, topic_name, index)
+        if partition in offsets:
+            raise bad_request(f"offsets names partition {index} of {topic_name!r} twice: name it once")
+        if len(offset.metadata.encode()) > metadata_bytes_max:
+            raise bad_request(f"metadata of {topic_name}-{index} is above {metadata_bytes_max} bytes")
+        offsets[partition] = offset
+    return offsets
+
+
+async def commit_forward(
+    received: GroupRequest,
+    offsets: Mapping[TopicPartition, CommittedOffset],
+    replaces: Callable[[TopicPartition, CommittedOffset], bool],
+) -> dict[TopicPartition, CommittedOffset]:
+    """Commit and return the offsets that the group lacks, and those that may replace its old one.
+
+    They are compared and committed in one step (M4), and count as copies, not as the group's own.
+    """
     await asyncio.sleep(0)
     try:
         present = received.context.node.groups.stable_offsets(received.group_id, offsets)
@@ -197,9 +216,9 @@ async def _commit_forward(
         raise coordinator_unavailable(refused.message) from None
     if len(present) < len(offsets):
         raise coordinator_unavailable("another commit of these offsets is under way: try again")
-    ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or old.offset < new.offset}
+    ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or replaces(one, old)}
     if ahead:
-        await _commit_now(received, ahead, series="only forward")
+        await _commit_now(received, ahead, is_copy=True)
     return ahead
 
 
@@ -210,12 +229,13 @@ async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, Commit
 
 
 async def _commit_now(
-    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], *, series: str | None = None
+    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], *, is_copy: bool = False
 ) -> None:
-    """The commits of a `series` share their lines in the audit log: a mirror sends one every second."""
+    """Copies share their lines in the audit log, because a mirror sends one every second."""
     if received.context.node.groups.is_share_group(received.group_id):
         raise ApiError(409, OTHER_PROTOCOL, "a share group has no committed offsets: move it with offsets:reset")
-    to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets)
+    to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets, is_copy=is_copy)
+    series = "only forward" if is_copy else None
     answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get(), connection=series)
     refused = first_error(await result_of(answer))
     if refused is not ErrorCode.NONE:

@@ -16,7 +16,7 @@ from api.http.access.needs import (
 )
 from api.http.access.quotas import READS, WRITES
 from api.http.cluster import users
-from api.http.copying import batches, named_groups, state
+from api.http.copying import batches, mirrored_groups, named_groups, state
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.paths import ABOUT_LEADER
@@ -136,6 +136,18 @@ def _named_groups() -> list[Route]:
             example={"group_id": "restored-senders", "partitions": [partition | {"next_offset": 0}]},
             answers={204: None},
             errors={409: "the group has workers"},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/group-offsets:copy",
+            mirrored_groups.post_copy,
+            needs=read_in_group,
+            name="copyKraftGroupOffsets",
+            summary="Give a group the offsets of a mirror's source, except where it is ahead or has set its own.",
+            body=mirrored_groups.GroupOffsetsCopy,
+            example={"group_id": "restored-billing", "offsets": [partition | {"offset": 0}]},
+            answers={200: mirrored_groups.KeptOffsets},
+            errors={409: "the group has members or workers, or is of the other kind"},
         ),
         Route(
             "POST",

@@ -13,6 +13,9 @@ from wire.schema import NO_UUID, Int8, Int16, Int32, Int64, Message, Versions, e
 
 NOT_STARTED: Final = -1
 """As `next_offset`: the leader has not yet chosen where the group starts."""
+NOT_COPIED: Final = -1
+SET_HERE: Final = -2
+"""As `copied_offset`: an operator has set the group's start in a mirrored topic, so the mirror leaves it alone (M4)."""
 
 
 class SharedPartition(NamedTuple):
@@ -111,6 +114,8 @@ class ShareState(Message, frozen=True):
     """Those of `expired_count` that can't have been markers or aborted records. Since metadata version 5."""
     whole_from_offset: Annotated[Int64, tag(1)] = -1
     """The log's end when the group began, so a hole from here on was a record; -1 if unknown. Since version 5 too."""
+    copied_offset: Annotated[Int64, tag(2)] = NOT_COPIED
+    """The start that a mirror has set. `next_offset` may be higher without any worker: leaders skip unused offsets."""
     dropped_at_ms: Annotated[Int64, tag(10)] = -1
     """The wall time at which `dropped_count` last rose. This field and the following ones exist since version 5."""
     seal_key: Annotated[Int64, tag(11)] = 0

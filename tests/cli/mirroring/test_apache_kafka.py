@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import ConfigResource
 
 from cli.mirroring.commands import source_addresses
 from cli.mirroring.source import Source
 from cli.mirroring.source_login import SourceLogin
 from tests.cli.mirroring.apache_kafka import NODE_IDS, PATIENCE_S, ApacheKafka
+from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_4_3
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
 from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers
@@ -50,7 +52,7 @@ def kafka(java, tmp_path_factory):
     """Its user has the rights that the page names."""
     with ApacheKafka(java, tmp_path_factory.mktemp("kafka")).running() as running:
         running.allow("TOPIC", "*", "READ", "DESCRIBE_CONFIGS")
-        running.allow("GROUP", "*", "DESCRIBE")
+        running.allow("GROUP", "*", "DESCRIBE", "DESCRIBE_CONFIGS")
         yield running
 
 
@@ -298,6 +300,17 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
     move_back(kafka, java, cluster, expected, tmp_path)
 
 
+def settings_of(kafka, resource_type, name):
+    (described,) = kafka.admin.describe_configs([ConfigResource(resource_type, name)]).values()
+    return described.result()
+
+
+def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
+    kafka.create("plain", 1)
+    assert TOPIC_KEYS_4_3 - {"internal.segment.bytes"} == settings_of(kafka, "topic", "plain").keys()
+    assert GROUP_KEYS_4_3 == settings_of(kafka, "group", "any").keys()
+
+
 def move_back(kafka, java, cluster, expected, folder):
     """With the page's settings, records arrive once and in order, and a group misses none."""
     (text,) = re.findall(r"```properties\n(clusters.*?)```", PAGE, re.DOTALL)
@@ -305,6 +318,11 @@ def move_back(kafka, java, cluster, expected, folder):
     settings = dict(line.split(" = ", 1) for line in text.splitlines())
     for made in kafka.admin.delete_topics(["orders", "table"]).values():
         made.result()
+    own = "-c", "errors.deadletterqueue.group.enable=true", "-c", "max.message.bytes=3000000"
+    cluster.kraft("topic", "create", "dlq.large", "-c", "retention.ms=-1", *own)
+    producer = Producer({"bootstrap.servers": cluster.kafka_servers, "message.max.bytes": 3_000_000, **QUIET})
+    producer.produce("dlq.large", bytes(2_000_000), partition=0)
+    assert not producer.flush(PATIENCE_S)
     unread = [offset for index, offset in sorted(expected) if index == 0][-20:]
     cluster.kraft("group", "seek", "late", "-t", "orders:0", "--to", str(unread[0]))
 
@@ -319,6 +337,8 @@ def move_back(kafka, java, cluster, expected, folder):
     with Application([*java, "org.apache.kafka.connect.mirror.MirrorMaker"], folder, settings):
         soon(has_all, "MirrorMaker has copied the records")
         soon(lambda: committed(kafka.servers, "late")[0] >= 0, "MirrorMaker has translated the group's offset")
+        soon(lambda: read_all(kafka.servers, "dlq.large", 1)[0], "MirrorMaker has copied the large record")
+    assert "-1" == settings_of(kafka, "topic", "dlq.large")["retention.ms"].value
     back = read_all(kafka.servers, "orders", PARTITIONS)[0]
     assert in_order(expected) == in_order(back)
     start = committed(kafka.servers, "late")[0]

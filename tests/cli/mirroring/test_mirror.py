@@ -5,6 +5,7 @@ import json
 import signal
 
 import pytest
+from msgspec import structs
 
 from cli.mirroring import fetcher, promotion, source_connection
 from metadata.access.acls import Operation, PatternType, ResourceType
@@ -87,7 +88,7 @@ async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_
     assert "The setting flush.messages is not copied: t." in (await mirror()).err
     configs, there = target.node.image.topic("t").configs, source.node.image.topic("t")
     assert f"{source.cluster.cluster_id}:{uuid_to_text(there.topic_id)}" == configs["mirror.source"]
-    expected = [str(30 * DAY_MS), "5000", "100000", None, None]
+    expected = [str(30 * DAY_MS), "5000", "100000", None, str(7 * DAY_MS)]
     keys = "retention.ms", "max.message.bytes", "segment.bytes", "flush.messages", "segment.ms"
     assert expected == [configs.get(key) for key in keys]
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": "-1"})
@@ -146,8 +147,7 @@ async def test_m4_a_share_group_gets_its_start_offsets_and_never_goes_back(mirro
     await move(source, 4)
     await mirror()
     assert 4 == await start_here()
-    await move(target, 8)
-    for there, expected in ((6, 8), (9, 9)):
+    for there, expected in ((8, 8), (6, 8), (9, 9)):
         await move(source, there)
         await mirror()
         assert expected == await start_here()
@@ -185,6 +185,33 @@ async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source
     await mirror()
     assert ((15, 15, []), 15) == (await target.read(), (await target.offsets())["g", "t", 0][0])
     assert "deleted" not in (await mirror()).err
+
+
+async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_after_the_fetchs_wait(
+    mirror, source, target, monkeypatch
+):
+    ask, waits_ms = source_connection.SourceConnection.ask, []
+
+    async def ask_kafka_3_7(connection, api_key, request, **options):
+        answer = await ask(connection, api_key, request, **options)
+        if api_key is ApiKey.FETCH:
+            waits_ms.append(request.max_wait_ms)
+            if request.max_wait_ms < 150:  # the time of a remote read
+                await asyncio.sleep(request.max_wait_ms / 1000)  # sleeps: as the source does
+                for topic in answer.responses:
+                    topic.partitions[:] = [structs.replace(data, records=None) for data in topic.partitions]
+        return answer
+
+    monkeypatch.setattr(source_connection.SourceConnection, "ask", ask_kafka_3_7)
+    monkeypatch.setattr(fetcher, "REMOTE_WAITS_MS", (100, 200, 400))
+    monkeypatch.setattr(fetcher, "FETCH_BYTES", 250)
+    await source.create("t")
+    for _ in range(2):  # the second run begins with the copy's last batch
+        await source.fill(3)
+        waits_ms.clear()
+        await mirror("--timeout", "10")
+        assert await source.read() == await target.read()
+        assert ([50, 100], {200}) == (waits_ms[:2], set(waits_ms[2:]))
 
 
 async def test_acls_are_added_and_their_users_named(mirror, source, target):

@@ -1,0 +1,124 @@
+"""`C/group-offsets:copy`: give a group the offsets of a mirror's source, and say which ones it keeps instead (M4).
+
+The group's name is in the body, because a path can't carry every name. `broker/groups/mirrored_offsets.py` has the
+rules.
+"""
+
+from typing import Annotated
+
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.copying.named_groups import named_group_request
+from api.http.groups.group_offsets import (
+    OFFSETS_MAX,
+    OffsetField,
+    check_offsets,
+    commit_forward,
+    topic_by_name,
+)
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import bad_request
+from api.http.protocol.fields import PartitionField
+from api.http.protocol.group_errors import share_errors
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.declared_input import parse_json_body
+from broker.access.audit import REQUESTER
+from broker.groups.mirrored_offsets import PresentOffset, takes_copy
+from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.share.state import SharedPartition
+from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.versions import check_version
+
+
+class OffsetCopy(Struct, forbid_unknown_fields=True):
+    topic_name: str
+    partition_id: PartitionField
+    offset: OffsetField
+    """The next offset to read; of a share group the first unfinished one."""
+    metadata: str = ""
+    is_guess: bool = False
+    """Whether to take it only if the group has no offset in this partition."""
+
+
+class GroupOffsetsCopy(Struct, forbid_unknown_fields=True):
+    group_id: str
+    offsets: Annotated[list[OffsetCopy], Meta(min_length=1, max_length=OFFSETS_MAX)]
+    is_share: bool = False
+
+
+class KeptOffset(Struct):
+    topic_name: str
+    partition_id: int
+    offset: int
+    is_own: bool
+    """Whether a consumer, a worker or an operator has set it here; otherwise it is an earlier copy."""
+
+
+class KeptOffsets(Struct):
+    kept: list[KeptOffset]
+    """The partitions in which the group has another offset than the request, or an own one."""
+
+
+async def post_copy(request: web.Request) -> web.StreamResponse:
+    body = await read_body(request, context_of(request).settings)
+    wanted = await parse_json_body(request, GroupOffsetsCopy, body)
+    received = named_group_request(request, wanted.group_id, body)
+    if wanted.is_share and not wanted.group_id:
+        raise bad_request("a share group needs a name: group_id is empty")
+
+    async def copy(received: GroupRequest) -> web.StreamResponse:
+        check_version(received.context.node.image, SAFEGUARDS_METADATA_VERSION, "telling copies from own offsets")
+        offsets = await check_offsets(
+            received,
+            (
+                (row.topic_name, row.partition_id, CommittedOffset(row.offset, -1, row.metadata))
+                for row in wanted.offsets
+            ),
+        )
+        guesses = {TopicPartition(row.topic_name, row.partition_id) for row in wanted.offsets if row.is_guess}
+        present = await (_copy_starts if wanted.is_share else _copy_commits)(received, offsets, guesses)
+        kept = [
+            KeptOffset(*partition, *here)
+            for partition, here in present.items()
+            if here.is_own or here.offset != offsets[partition].offset
+        ]
+        return json_reply(KeptOffsets(kept))
+
+    return await at_coordinator(request, copy, makes_topic=True, received=received)
+
+
+async def _copy_commits(
+    received: GroupRequest, offsets: dict[TopicPartition, CommittedOffset], guesses: set[TopicPartition]
+) -> dict[TopicPartition, PresentOffset]:
+    """Returns the offsets that were not replaced."""
+    kept = {}
+
+    def replaces(partition: TopicPartition, old: CommittedOffset) -> bool:
+        present = PresentOffset(old.offset, old.is_own)
+        if takes_copy(present, offsets[partition].offset, is_guess=partition in guesses):
+            return True
+        kept[partition] = present
+        return False
+
+    await commit_forward(received, offsets, replaces)
+    return kept
+
+
+async def _copy_starts(
+    received: GroupRequest, offsets: dict[TopicPartition, CommittedOffset], guesses: set[TopicPartition]
+) -> dict[TopicPartition, PresentOffset]:
+    """Returns where the share group is afterwards."""
+    context = received.context
+    topic_ids = {name: topic_by_name(context, name).topic_id for name in {partition.topic for partition in offsets}}
+    named = {SharedPartition(topic_ids[partition.topic], partition.partition): partition for partition in offsets}
+    with share_errors(received.group_id, creates=True):
+        present = await context.node.shares.coordinator.copy_starts(
+            received.group_id,
+            {shared: offsets[partition].offset for shared, partition in named.items()},
+            {shared for shared, partition in named.items() if partition in guesses},
+            REQUESTER.get(),
+        )
+    return {named[shared]: here for shared, here in present.items()}

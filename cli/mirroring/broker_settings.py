@@ -1,0 +1,62 @@
+"""Names the settings of the source's brokers that decide about records, and that no topic or group can carry (M5).
+
+They are not copied, because here they would hold for all topics and groups, also for those that are no mirrors.
+"""
+
+import contextlib
+from typing import Final
+
+from cli.client.cluster_partitions import in_service, list_brokers
+from cli.client.http_client import CLUSTER
+from cli.mirroring.source import Source, refusal
+from cli.mirroring.target import Target
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import Failure
+from metadata.broker_settings import PRESETS_FOR_ALL
+from wire.messages import ApiKey, config_resources
+from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+
+DEFAULTS: Final = {
+    "log.cleaner.enable": "true",
+    "offsets.retention.minutes": "10080",
+    PRESETS_FOR_ALL: "false",
+    # The first releases of Kafka with share groups have these two only for brokers.
+    "group.share.delivery.count.limit": "5",
+    "group.share.partition.max.record.locks": "2000",
+}
+"""This cluster's, for a user who may not read its settings."""
+
+
+async def name_broker_settings(source: Source, target: Target, troubles: Troubles) -> None:
+    """Compare one broker of each side. A failure is only a notice, since the mirror can work without these rights."""
+    try:
+        values_there = await _read_source(source)
+    except Failure as failure:
+        troubles.notice_once(
+            "The settings of the source's brokers, such as offsets.retention.minutes, and of groups other than its "
+            f"share groups may differ here: {failure.message}."
+        )
+        return
+    values_here = DEFAULTS | await _read_here(target)
+    for key, value in ({PRESETS_FOR_ALL: "false"} | values_there).items():  # Kafka has no presets
+        if value != values_here[key]:
+            troubles.notice_once(
+                f"The brokers' setting {key} is not copied: it is {value} at the source, and {values_here[key]} here."
+            )
+
+
+async def _read_source(source: Source) -> dict[str, str]:
+    broker_id = source.broker_ids[0]
+    request = DescribeConfigsRequest([DescribeConfigsResource(config_resources.BROKER, str(broker_id), list(DEFAULTS))])
+    (result,) = (await source.connection(broker_id).ask(ApiKey.DESCRIBE_CONFIGS, request)).results
+    if result.error_code:
+        raise refusal(result.error_code, needs="DescribeConfigs on the cluster")
+    return {entry.name: entry.value for entry in result.configs if entry.name in DEFAULTS and entry.value is not None}
+
+
+async def _read_here(target: Target) -> dict[str, str]:
+    with contextlib.suppress(Failure):
+        for broker in filter(in_service, await target.call(list_brokers)):
+            rows = await target.get_list(f"{CLUSTER}/brokers/{broker['broker_id']}/configs")
+            return {row["name"]: row["value"] for row in rows if row["name"] in DEFAULTS}
+    return {}

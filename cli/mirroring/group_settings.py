@@ -1,0 +1,118 @@
+"""Gives the source's groups their settings here, and names those that stay different (M5).
+
+A share group gets a value only where the one in force here differs, or where it has the value itself at the source. So
+a group without special settings keeps following this cluster's defaults. A value that a group has here already is not
+replaced, because an operator may have chosen it, unless it is the one that this run has last seen at the source.
+"""
+
+import time
+from collections.abc import Callable, Collection
+from typing import Final, NamedTuple
+
+from broker.steps import runs
+from cli.client.http_client import CLUSTER, segment
+from cli.copying.group_requests import CONFIGS, fits_into_path, group_text
+from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
+from cli.mirroring.source import Source, refusal
+from cli.mirroring.target import Target
+from cli.mirroring.troubles import Troubles
+from cli.terminal.failure import ExitCode, Failure
+from metadata.group_configs import GROUP_CONFIGS, SHARE_START
+from metadata.topic_configs import ConfigSource
+from wire.errors import ErrorCode
+from wire.messages import ApiKey, config_resources
+from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult
+from wire.messages.list_config_resources import ListConfigResourcesRequest
+
+GROUPS_AT_ONCE: Final = 100
+ROUND_S: Final = 4.0
+_LISTS_GROUPS_SINCE: Final = 1
+"""The version of ListConfigResources in Kafka 4.1."""
+_OF_THE_GROUP: Final = frozenset({ConfigSource.GROUP, ConfigSource.PRESET})
+"""A preset counts too: the group may be running with it, or an operator has chosen the presets for all groups."""
+
+
+class _ValueHere(NamedTuple):
+    value: str
+    source: str
+
+
+class GroupSettingsFollower:
+    def __init__(
+        self, source: Source, target: Target, troubles: Troubles, is_selected: Callable[[str], object]
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._troubles = troubles
+        self._is_selected = is_selected
+        self._followed: dict[str, dict[str, str]] = {}
+        """By group, the source's values that were last dealt with."""
+        self._share_ids: set[str] = set()
+        self._due_s = 0.0
+
+    def start_of(self, group_id: str) -> str | None:
+        """The `share.auto.offset.reset` of a share group at the source; None if its settings were not copied."""
+        return self._followed.get(group_id, {}).get(SHARE_START)
+
+    async def follow(self, share_ids: Collection[str]) -> None:
+        """Follow these share groups, and all groups with settings. Raises Failure for a reason that may pass.
+
+        It does nothing if it has done so within `ROUND_S`, unless a share group is new.
+        """
+        if time.monotonic() < self._due_s and self._share_ids.issuperset(share_ids):
+            return
+        for some in runs(sorted({*share_ids, *await self._groups_with_settings()}), GROUPS_AT_ONCE):
+            resources = [DescribeConfigsResource(config_resources.GROUP, group_id, None) for group_id in some]
+            answer = await self._source.ask_any(ApiKey.DESCRIBE_CONFIGS, DescribeConfigsRequest(resources))
+            for result in answer.results:
+                try:
+                    await self._follow(result, is_share=result.resource_name in share_ids)
+                except Failure as failure:
+                    if failure.exit_code is ExitCode.UNAVAILABLE:
+                        raise
+                    name = group_text(result.resource_name)
+                    self._troubles.warn_once(f"the settings of group {name} are not copied: {failure.message}")
+        self._share_ids, self._due_s = set(share_ids), time.monotonic() + ROUND_S
+
+    async def _groups_with_settings(self) -> list[str]:
+        """Also those that have no member or offset yet. `broker_settings.py` names the right that this needs."""
+        for connection in map(self._source.connection, self._source.broker_ids):
+            if connection.version(ApiKey.LIST_CONFIG_RESOURCES) >= _LISTS_GROUPS_SINCE:
+                request = ListConfigResourcesRequest([config_resources.GROUP])
+                answer = await connection.ask(ApiKey.LIST_CONFIG_RESOURCES, request)
+                names = [resource.resource_name for resource in answer.config_resources]
+                return [name for name in names if name and self._is_selected(name)]
+        return []
+
+    async def _follow(self, result: DescribeConfigsResult, *, is_share: bool) -> None:
+        if result.error_code:
+            # A Kraft asks the coordinator for a group's presets. Waiting mends no other refusal.
+            refused = refusal(result.error_code, needs="DescribeConfigs on the group")
+            raise refused if result.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE else Failure(refused.message)
+        group_id, wanted = result.resource_name, followed_group_settings(result.configs, is_share=is_share)
+        for key in wanted.left_out:
+            self._troubles.warn_once(f"the setting {key} of group {group_text(group_id)} is not copied")
+        if wanted.values != self._followed.get(group_id, {}):
+            if changes := self._changes(group_id, wanted, await self._read_here(group_id)):
+                rows = [{"name": key, "value": value} for key, value in changes.items()]
+                await self._target.send("POST", *CONFIGS.request(group_id, {"data": rows}))
+            self._followed[group_id] = wanted.values
+
+    def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
+        earlier, changes = self._followed.get(group_id, {}), {}
+        for key, value in wanted.values.items():
+            here = values_here.get(key, _ValueHere(GROUP_CONFIGS[key].default, ConfigSource.DEFAULT))
+            if here.source in _OF_THE_GROUP and here.value not in (value, earlier.get(key)):
+                self._troubles.warn_once(
+                    f"group {group_text(group_id)} keeps {key}={here.value}, which it has here already, but at the "
+                    f"source it has {key}={value}; `kraft group config` changes it"
+                )
+            elif here.value != value or (key in wanted.own and here.source != ConfigSource.GROUP):
+                changes[key] = value
+        return changes
+
+    async def _read_here(self, group_id: str) -> dict[str, _ValueHere]:
+        if not fits_into_path(group_id):
+            return {}
+        rows = await self._target.get_list(f"{CLUSTER}/groups/{segment(group_id)}/configs")
+        return {row["name"]: _ValueHere(row["value"], row["source"]) for row in rows}
