@@ -39,7 +39,7 @@ Row = dict[str, Any]
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def group() -> None:
-    """List, describe, configure, seek and delete groups."""
+    """List, describe, configure, seek and delete groups, and try dead letters again."""
 
 
 def _path(name: str) -> str:

@@ -19,7 +19,7 @@ from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.waiting import until
-from wire.record_batch import build_batch
+from wire.record_batch import build_batch, read_header
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 KINDS = ResourceType.GROUP, ResourceType.TOPIC
@@ -27,7 +27,7 @@ KINDS = ResourceType.GROUP, ResourceType.TOPIC
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory):
-    settings = ["broker.session.timeout.ms=60000"]
+    settings = ["broker.session.timeout.ms=60000", "log.cleaner.backoff.ms=50"]
     async with group_cluster(tmp_path_factory.mktemp("letters"), size=3, replicas=1, settings=settings) as api:
         yield api
 
@@ -153,6 +153,19 @@ async def test_a_letter_whose_record_is_gone_or_replaced_is_kept_until_it_is_dis
     assert (1, {}, 0) == outcome(await retry(queue, discard=True))
     assert (0, {}, 0) == outcome(await retry(queue))
     assert [("b", 1), ("c", 1)] == deliveries(await queue.acquire())
+
+
+async def test_a_letter_whose_record_compaction_has_removed_is_kept(nodes):
+    settings = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
+    queue = await HttpQueue(nodes).create(topic=settings)
+    replica = nodes.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    for keys, verdict in ((b"a", b"b"), "reject"), ((b"a",), "accept"), ((b"c",), "accept"):
+        await replica.append(build_batch([(key, key, (), 1) for key in keys]), acks=ACKS_ALL, timeout_ms=30_000)
+        await queue.acknowledge(verdict, await queue.acquire(timeout=30_000))
+        await queue.described(dead_count=2)
+    await until(lambda: read_header(replica.fetch_now(0, max_bytes=1).slice.data).record_count == 1)
+    assert (1, {0: "its record is gone"}, 1) == outcome(await retry(queue))
+    assert [("b", 1)] == deliveries(await queue.acquire())
 
 
 async def test_the_letters_of_a_deleted_topic_name_no_record_of_its_successor(nodes):

@@ -32,6 +32,8 @@ async def test_jobs_retries_and_dead_letters_come_from_the_store(site):
         while (shown := await site.http("GET", Q))["lag"]:
             await site.read("dlq.q")
     assert (1, 0, 0) == (shown["dead_count"], shown["dropped_count"], shown["expired_count"])
+    assert 1 == (await site.http("POST", f"{Q}/dead-letters:retry", json={}))["cleared_count"]
+    assert [2] == await drain(site, 1)
 
 
 async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
