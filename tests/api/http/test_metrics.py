@@ -219,6 +219,8 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     await api.ready("orders", 1)
     await api.produce("orders", 0, "a")
     assert 200 == (await api.commit("g", {("orders", 0): 0})).status
+    await api("POST", "/v3/clusters/-/share-groups/q/records:acquire", json={"topics": ["orders"]})
+    await api.cluster.members[api.coordinator("q")].node.shares.coordinator.watch()
     found = await scraped_with_lags(api, 1)
     served = names_of(found, "", but="?")
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
