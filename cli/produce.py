@@ -45,7 +45,7 @@ from wire.compression import Compression
     is_flag=False,
     flag_value="",
     metavar="[SUBJECT]",
-    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT.",
+    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT. Blank lines are skipped.",
 )
 @click.option(
     *("--key-schema", "key_subject"), is_flag=False, flag_value="", metavar="[SUBJECT]", help="The same for keys."
@@ -103,7 +103,10 @@ def produce(
     if value is None and value_subject and value_subject.startswith(("{", "[", '"')):  # VALUE stands after --schema
         value, value_subject = value_subject, ""
     began_s = time.monotonic()
-    source = _source(value, files, _parser(**of_lines), delimiter=delimiter, encoding=encoding, topic=topic)
+    parser = _parser(**of_lines)
+    if value_subject is not None and value is None and not files and isinstance(parser, LineFormat):
+        parser = parser._replace(skips_blank_lines=True)
+    source = _source(value, files, parser, delimiter=delimiter, encoding=encoding, topic=topic)
     client = HttpClient.of(invocation)
     producer = Producer(client, options)
     source = _encoded(source, client, options, {"key": key_subject, "value": value_subject})

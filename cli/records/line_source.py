@@ -40,6 +40,8 @@ class LineFormat(NamedTuple):
     key: bytes | None = None
     key_separator: bytes | None = None
     null_marker: bytes | None = None
+    skips_blank_lines: bool = False
+    """Also without a key separator. The values are then JSON, which is never blank."""
 
     def parse(self, number: int, text: bytes) -> Line | None:
         """The record of one line. Without the key separator a blank line has none, and another raises Failure."""
@@ -51,12 +53,16 @@ class LineFormat(NamedTuple):
                     return None
                 separator = self.key_separator.decode(errors="replace")
                 raise Failure(f"line {number} has no key separator {separator!r}: {text[:60].decode(errors='replace')}")
+        elif self.skips_blank_lines and not text.strip() and text != self.null_marker:
+            return None
         if self.null_marker is not None:
             return Line(number, None if key == self.null_marker else key, None if value == self.null_marker else value)
         return Line(number, key, value)
 
     def parse_plain(self, first_number: int, texts: list[bytes]) -> Run | None:
-        """What `parse` returns for each line, all at once; None if a line has a null or lacks the key separator."""
+        """What `parse` returns for each line, all at once; None if a line has a null or is no record."""
+        if self.skips_blank_lines and not all(map(bytes.strip, texts)):
+            return None
         keys, values = None if self.key is None else [self.key] * len(texts), texts
         if self.key_separator is not None:
             pairs = list(map(bytes.partition, texts, repeat(self.key_separator)))

@@ -65,11 +65,11 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     assert ["shop/money.proto", "t-value"] == await source.ok("GET", "/subjects")
     await source.cluster.create("t")
     await kraft(source, "produce", "t", "--schema", '{"price":{"amount":0.5}}')
-    (tmp_path / "lines").write_text('{"price":{"amount":2}}\n{"prize":1}\n{}\n')
+    (tmp_path / "lines").write_text('{"price":{"amount":2}}\n\n \r\n{"prize":1}\n{}\n')
     with (tmp_path / "lines").open() as lines:
         monkeypatch.setattr("sys.stdin", lines)
         failed = await kraft(source, "produce", "t", "--schema", code=1)
-    assert ("line 2: the value does not fit" in failed.err, "resume at line 2" in failed.err) == (True, True)
+    assert ("line 4: the value does not fit" in failed.err, "resume at line 2" in failed.err) == (True, True)
     await kraft(source, "produce", "t", "plain")
     printed = await kraft(source, "consume", "t", "--from-beginning", "--decode")
     assert '{"price":{"amount":0.5}}\n{"price":{"amount":2.0}}\nplain\n' == printed.out
