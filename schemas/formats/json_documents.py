@@ -4,6 +4,7 @@ Invariant: a `$ref` is looked up in the schema and its references only, never ov
 """
 
 import re
+from collections.abc import Callable
 from typing import Any, Final
 from urllib.parse import unquote, urldefrag, urljoin
 
@@ -83,6 +84,28 @@ class JsonDocuments:
         except (LookupError, TypeError, ValueError):
             raise invalid_schema(f"$ref {quote(reference)} is neither in the schema nor in its references") from None
         return found
+
+
+def with_patterns(schema: Any, change: Callable[[str], str]) -> Any:
+    """Return a copy of a schema in which each pattern is changed."""
+    if isinstance(schema, list):
+        return [with_patterns(member, change) for member in schema]
+    if not isinstance(schema, dict):
+        return schema
+    copy: dict[str, Any] = {}
+    for key, inner in schema.items():
+        if key == "pattern" and isinstance(inner, str):
+            copy[key] = change(inner)
+        elif key in _SCHEMAS_BY_NAME and isinstance(inner, dict):
+            copy[key] = {}
+            for name, member in inner.items():
+                changed = change(name) if key == "patternProperties" else name
+                while changed in copy[key]:  # two patterns have become the same, and both must still apply
+                    changed += "(?:)"
+                copy[key][changed] = with_patterns(member, change)
+        else:
+            copy[key] = inner if key in _NOT_SCHEMAS else with_patterns(inner, change)
+    return copy
 
 
 def _join(base: str, reference: str) -> str:

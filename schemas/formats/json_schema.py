@@ -1,19 +1,22 @@
 """A JSON Schema: its payloads are JSON, which jsonschema-rs validates.
 
-Patterns are matched in linear time. A schema whose patterns look ahead or back can be registered, and its records can
-be read, but nothing can be validated with it.
+Patterns are matched in linear time where that is possible. Those that look ahead or back, or have Java's syntax, are
+translated for an engine that backtracks, and the worker's limit of time bounds them.
 """
 
-from functools import cached_property
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache, cached_property
 from typing import Any, Final, Self
 
 import jsonschema_rs
 
-from schemas.errors import MismatchError, invalid_schema, shorten
+from schemas.errors import MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.json_compatibility import problems_between
-from schemas.formats.json_documents import BASE, JsonDocuments
+from schemas.formats.json_documents import BASE, JsonDocuments, with_patterns
+from schemas.formats.json_patterns import translate
 from schemas.formats.json_shapes import Shapes
-from schemas.formats.parsed import ParsedSchema, canonical_json, parse_value, with_whole_numbers
+from schemas.formats.parsed import ParsedSchema, canonical_json, parse_value, quote, with_whole_numbers
 from schemas.model import Definition
 
 _VALIDATORS: Final = {
@@ -23,6 +26,10 @@ _VALIDATORS: Final = {
     2019: jsonschema_rs.Draft201909Validator,
     2020: jsonschema_rs.Draft202012Validator,
 }
+_LINEAR: Final = jsonschema_rs.RegexOptions()
+_BACKTRACKING: Final = jsonschema_rs.FancyRegexOptions(backtrack_limit=2**31, size_limit=128 * 1024 * 1024)
+"""The worker's time ends before this many steps. At its own limit the library would take a match for a mismatch."""
+_BUILD_ERRORS: Final = (ValueError, jsonschema_rs.ReferencingError)
 _LINE_BREAKS_AS_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
 
@@ -30,18 +37,14 @@ class JsonSchema(ParsedSchema):
     def __init__(self, definition: Definition) -> None:
         self._documents = JsonDocuments(definition)
         self._shapes = Shapes(self._documents)
+        self._originals: dict[str, str] = {}
+        """The schema's own patterns by their translations, for messages."""
         self.canonical = canonical_json(self._documents.root)
         self.text = definition.files[-1].text
 
     def check_new(self) -> None:
         self._shapes.of(self._documents.root)
-        try:
-            self._build(None)
-        except jsonschema_rs.ValidationError as error:
-            place = "".join(f"/{step}" for step in error.instance_path)
-            raise invalid_schema(f"#{shorten(place)}: {_reason(error.message)}") from None
-        except (ValueError, jsonschema_rs.ReferencingError) as error:
-            raise invalid_schema(_reason(str(error))) from None
+        self._new_validator()
 
     def normal_form(self) -> bytes:
         return canonical_json(with_whole_numbers(self._documents.root))
@@ -49,23 +52,56 @@ class JsonSchema(ParsedSchema):
     def problems_reading(self, writer: Self) -> list[str]:
         return problems_between(self._shapes.of(self._documents.root), writer._shapes.of(writer._documents.root))
 
-    def _build(self, patterns: jsonschema_rs.RegexOptions | None) -> Any:
+    def _new_validator(self) -> Any:
+        """Raises RegistryError."""
+        with suppress(*_BUILD_ERRORS):
+            return self._build(lambda document: document)
+        translated = cache(self._translate)
+        try:
+            # The library checks a schema against the meta-schema, which allows only JavaScript's patterns. So it
+            # checks a copy without the translated patterns, and then gets the whole through a `$ref`, unchecked.
+            self._build(lambda document: with_patterns(document, lambda own: own if translated(own) == own else ""))
+            return self._build(lambda document: with_patterns(document, translated), is_translated=True)
+        except jsonschema_rs.ValidationError as error:
+            place = "".join(f"/{step}" for step in error.instance_path)
+            raise invalid_schema(f"#{shorten(place)}: {_reason(error.message)}") from None
+        except _BUILD_ERRORS as error:
+            raise invalid_schema(_reason(str(error))) from None
+
+    def _translate(self, pattern: str) -> str:
+        """Return a pattern that the linear engine takes as it is, and any other one translated."""
+        validator = _VALIDATORS[self._documents.draft]
+        with suppress(*_BUILD_ERRORS):
+            validator({"pattern": pattern}, pattern_options=_LINEAR)
+            return pattern
+        translation = f"(?:){translate(pattern)}"  # the empty group makes it differ from the pattern in any case
+        try:
+            jsonschema_rs.Draft202012Validator({"pattern": translation}, pattern_options=_BACKTRACKING)
+        except _BUILD_ERRORS:
+            raise invalid_schema(f"the pattern {quote(pattern)} is not a regular expression, or is too large") from None
+        self._originals[translation] = pattern
+        return translation
+
+    def _build(self, change: Callable[[Any], Any], *, is_translated: bool = False) -> Any:
         documents = self._documents
+
+        def retrieve(address: str) -> Any:
+            return change(_without_dialect(documents.document_at(address)))
+
         return _VALIDATORS[documents.draft](
-            _without_dialect(documents.root),
-            retriever=lambda address: _without_dialect(documents.document_at(address)),
-            base_uri=BASE,
-            pattern_options=patterns,
+            {"$ref": BASE} if is_translated else change(_without_dialect(documents.root)),
+            retriever=retrieve,
+            base_uri=f"{BASE}translated" if is_translated else BASE,
+            pattern_options=_BACKTRACKING if is_translated else _LINEAR,
         )
 
     @cached_property
     def _validator(self) -> Any:
-        """Or the reason why there is none."""
+        """Or the reason why there is none: an import keeps invalid schemas."""
         try:
-            return self._build(jsonschema_rs.RegexOptions())
-        except (ValueError, jsonschema_rs.ReferencingError) as error:
-            reason = _reason(str(error).partition("\n")[0])
-            return f"nothing can be validated with this schema (patterns must not look ahead or back): {reason}"
+            return self._new_validator()
+        except RegistryError as error:
+            return f"nothing can be validated with this schema. {error.message}"
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - v2 has the same JSON
         self.validate(document)
@@ -81,7 +117,10 @@ class JsonSchema(ParsedSchema):
         try:
             self._validator.validate(parse_value(payload))
         except jsonschema_rs.ValidationError as error:
-            raise MismatchError(shorten(error.message), *reversed(error.instance_path)) from None
+            message = error.message
+            for translation, pattern in self._originals.items():
+                message = message.replace(f'"{translation}"', f'"{pattern}"')
+            raise MismatchError(shorten(message), *reversed(error.instance_path)) from None
 
 
 def _without_dialect(document: Any) -> Any:

@@ -1,5 +1,7 @@
 """JSON Schema: the rules of compatibility, references, and validation."""
 
+import json
+import re
 import socket
 
 import pytest
@@ -97,9 +99,66 @@ def test_an_invalid_schema_is_refused_with_the_place(document, reason):
         schema(document).check_new()
 
 
-def test_a_pattern_that_looks_ahead_can_be_registered_and_read_but_validates_nothing():
-    parsed = schema(TEXT | {"pattern": "^(?!x)"})
+def takes(parsed, value):
+    try:
+        parsed.validate(json.dumps(value).encode())
+    except MismatchError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("pattern", "matches", "others"),
+    [
+        (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", ["1.5"], ["+", "٣"]),  # Pydantic's decimal
+        (r"^(?!\.)(?!.*\.\.)[\w'+\-\.]+@[a-z.]+$", ["a.b@c.d"], [".a@c", "a..b@c", "é@c"]),
+        (r"(?<!a|bc)b", ["b"], ["ab"]),
+        (r"^[\w-.]+$", ["a-b.c"], ["a/b", "é"]),
+        (r"^(?=.)[^\W_]\S[\s\S]$", ["a-\n"], ["_-a", "a a"]),
+        (r"^(?=.)[^[\]]+[a]$", ["xa"], ["[a", "]a"]),
+        (r"^\pL\p{L}\p{XDigit}\P{Alnum}\p{InGreek}$", ["éñFéλ"], ["éñGéλ", "1ñFéλ", "éñFaλ"]),
+        (r"^[a-z&&[^b]][0-4[x-z]][^a[b]]$", ["ayc", "c0-"], ["byc", "a5c", "ayb", "aya"]),
+        (r"^\Qa.\E(x)(?<quote>['_])a\k<quote>1\Z", ["a.x'a'1"], ["abx'a'1", "a.x'a_1"]),
+        (r"(?i)\Aa++(?>b|bc)}]\z", ["AaB}]"], ["abc}]"]),
+        (r"^[\ud83d\ude00\@\<][^\ud800-\udfff]\0101\cA\e\R$", ["😀éA\x01\x1b\r\n"], ["aéA\x01\x1b\n"]),
+    ],
+)
+def test_a_pattern_of_java_or_javascript_registers_and_means_the_same_here(pattern, matches, others):
+    parsed = schema(TEXT | {"pattern": pattern})
     parsed.check_new()
-    assert b' "a" ' == parsed.decode(b'\r"a"\n', is_v2=False)
-    with pytest.raises(MismatchError, match="look ahead"):
-        parsed.validate(b'"a"')
+    assert matches == [text for text in matches + others if takes(parsed, text)]
+
+
+@pytest.mark.parametrize("draft", ["draft-04", "draft-07", "draft/2019-09", "draft/2020-12"])
+@pytest.mark.parametrize("address", [None, "https://shop.example/order.json", "urn:shop:order"])
+def test_a_translated_pattern_applies_wherever_it_stands(draft, address):
+    word = {"pattern": r"^(?!x)[\w-.]+$"}
+    document = {
+        "$schema": f"http://json-schema.org/{draft}/schema#",
+        "definitions": {"word": word},
+        "properties": {
+            "pattern": {"$ref": "#/definitions/word"},
+            "next": {"$ref": "#"},
+            "other": {"$ref": "https://shop.example/word.json"},
+            "fixed": {"enum": [word]},
+        },
+        "patternProperties": {r"^(?=n)n\d$": {"type": "integer"}, "^(?=n)n[0-9]$": {"minimum": 1}},
+        "additionalProperties": False,
+    } | ({"id" if draft == "draft-04" else "$id": address} if address else {})
+    parsed = parse("JSON", document, **{"https://shop.example/word.json": word})
+    parsed.check_new()
+    assert takes(parsed, {"pattern": "a-b", "next": {"n1": 1}, "other": "a", "fixed": word})
+    assert not any(takes(parsed, value) for value in ({"n1": 0}, {"n1": "a"}, {"n٣": 1}, {"other": "x"}))
+    with pytest.raises(MismatchError, match=re.escape(f'next.pattern: "x" does not match "{word["pattern"]}"')):
+        parsed.validate(b'{"next":{"pattern":"x"}}')
+
+
+@pytest.mark.parametrize("pattern", ["(", "[a", "a{2,1}", "[b-a]", r"\p{Nothing}", "a\\", r"(?U)[\w-.]"])
+def test_a_pattern_that_cannot_be_matched_is_refused_by_name(pattern):
+    with pytest.raises(RegistryError, match=re.escape(f"the pattern {json.dumps(pattern)}")):
+        schema(closed(a={"pattern": pattern})).check_new()
+
+
+def test_a_translated_pattern_does_not_hide_another_fault():
+    with pytest.raises(RegistryError, match="#/properties/b/type"):
+        schema(closed(a={"pattern": r"[\w-.]"}, b={"type": "text"})).check_new()
