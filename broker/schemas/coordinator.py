@@ -188,7 +188,7 @@ class RegistryCoordinator:
             return None
         # A client that sends a descriptor counts the messages of maps in the indexes that it writes, and the normal
         # form has lost their places. So a descriptor in another spelling becomes a version of its own.
-        is_descriptor = schema.source.text != call.source.text
+        is_descriptor = call.source.schema_type == "PROTOBUF" and schema.source.text != call.source.text
 
         def is_meant(version: StoredVersion) -> bool:
             return call.version in (None, version.version) and (

@@ -1,14 +1,19 @@
 """Whether one Avro schema reads the records of another. Apache's library decides, and this module finds the places."""
 
+import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType, lookup_writer_field
 from avro.name import Names
 from avro.schema import make_avsc_object
 
-from schemas.formats.avro_types import AvroType
+from schemas.formats.avro_types import AvroField, AvroType
 from schemas.formats.parsed import quote
+
+_UNFIT_DEFAULT: Final = "unfit_default"
+"""The property in which a field keeps a default that does not count, for the message."""
+_NUMBER: Final = re.compile(r"\s*[+-]?(NaN|Infinity|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?[fFdD]?)\s*", re.ASCII)
 
 
 def library_schema(kind: AvroType) -> Any:
@@ -34,10 +39,54 @@ def _what_matters(kind: AvroType, defined: set[str]) -> Any:
         document["fields"] = [
             {"name": field.name, "type": _what_matters(field.type, defined)}
             | {"aliases": field.attributes.get("aliases", [])}
-            | ({"default": None} if "default" in field.attributes else {})
+            | _default_of(field)
             for field in kind.fields
         ]
     return document
+
+
+def _default_of(field: AvroField) -> dict[str, Any]:
+    """The library asks only whether a field has a default. A reader can't use a default that is not of its type."""
+    if "default" not in field.attributes:
+        return {}
+    return {"default": None} if _has_default(field, ()) else {_UNFIT_DEFAULT: quote(field.attributes["default"])}
+
+
+def _has_default(field: AvroField, outer: tuple[AvroField, ...]) -> bool:
+    """`outer`: the fields whose defaults need this one. A default that needs itself has no end."""
+    if "default" not in field.attributes or field in outer:
+        return False
+    default = field.attributes["default"]
+    if field.type.kind in ("float", "double") and isinstance(default, str):  # Java parses such a text
+        return _NUMBER.fullmatch(default) is not None
+    return _is_default_for(field.type, default, (*outer, field))
+
+
+def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) -> bool:  # noqa: PLR0911 - one for each kind
+    """Whether Java's reader can use a default. It pads or cuts a fixed, and skips the unknown keys of a record."""
+    match kind.kind, value:
+        case "union", _:
+            return any(_is_default_for(branch, value, outer) for branch in kind.parts)
+        case "array", list():
+            return all(_is_default_for(kind.parts[0], item, outer) for item in value)
+        case "map", dict():
+            return all(_is_default_for(kind.parts[0], item, outer) for item in value.values())
+        case "record", dict():
+            return all(
+                _is_default_for(field.type, value[field.name], outer)
+                if field.name in value
+                else _has_default(field, outer)
+                for field in kind.fields
+            )
+        case "enum", str():
+            return value in kind.attributes["symbols"]
+        case "int" | "long", int() if not isinstance(value, bool):
+            return (value if value >= 0 else ~value).bit_length() < (32 if kind.kind == "int" else 64)
+        case "float" | "double", _:
+            return type(value) in (int, float)
+        case ("null", None) | ("boolean", bool()) | ("string" | "bytes" | "fixed", str()):
+            return True
+    return False
 
 
 def problems_between(reader: Any, writer: Any) -> list[str]:
@@ -90,7 +139,9 @@ class _Comparison:
                 if (written := lookup_writer_field(writer, field)) is not None:
                     yield from self.explain(field.type, written.type, f"{place}.{field.name}")
                 elif not field.has_default:
-                    yield f"{place}.{field.name}: the writer lacks this field, so the reader needs a default for it"
+                    problem = f"{place}.{field.name}: the writer lacks this field, so the reader needs a default for it"
+                    unfit = field.props.get(_UNFIT_DEFAULT)
+                    yield problem if unfit is None else f"{problem}, and its default {unfit} does not fit its type"
 
 
 def _label(schema: Any) -> str:

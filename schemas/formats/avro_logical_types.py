@@ -103,6 +103,14 @@ def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
     return unscaled.to_bytes(max(length, kind.attributes["size"] if kind.kind == "fixed" else 0), signed=True)
 
 
+def is_time(kind: AvroType) -> bool:
+    return "logicalType" in kind.attributes and bool(_time_form(kind)[0])
+
+
+def is_decimal(kind: AvroType) -> bool:
+    return "logicalType" in kind.attributes and _scale_of(kind) is not None
+
+
 def _time_form(kind: AvroType) -> tuple[str, int]:
     return _TIMES.get((kind.kind, str(kind.attributes["logicalType"])), ("", 0))
 

@@ -1,9 +1,11 @@
 """An Avro schema, with all that it refers to."""
 
+import json
 from functools import cached_property
 from typing import Any, Self
 
-from schemas.errors import invalid_schema
+from schemas.errors import RegistryError, invalid_schema
+from schemas.formats.avro_dialect import in_order_of_use, without_comments
 from schemas.formats.avro_normal_form import normal_form
 from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
@@ -24,10 +26,15 @@ class AvroSchema(ParsedSchema):
     def __init__(self, definition: Definition) -> None:
         parser = AvroParser()
         for file in definition.files:
-            self._type, canonical = parser.parse_file(parse_json(file.text, file.name))
+            self.text = file.text
+            try:
+                self._type, canonical = parser.parse_file(parse_json(self.text, file.name))
+            except RegistryError:  # only then, so that a valid text and its fingerprint never change
+                document = in_order_of_use(parse_json(without_comments(file.text), file.name), parser.names)
+                self.text = json.dumps(document, separators=(",", ":"))
+                self._type, canonical = parser.parse_file(parse_json(self.text, file.name))
         self._odd_names = parser.odd_names
         self.canonical = canonical_json(canonical)
-        self.text = definition.files[-1].text
 
     def check_new(self) -> None:
         if self._odd_names:
@@ -51,9 +58,13 @@ class AvroSchema(ParsedSchema):
     def _payloads(self) -> AvroPayloads:
         return AvroPayloads(self._type)
 
+    @cached_property
+    def _converters(self) -> dict[bool, JsonConverter]:
+        """By `is_v2`."""
+        return {is_v2: JsonConverter(self._payloads.names, is_v2=is_v2) for is_v2 in (False, True)}
+
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
-        converter = JsonConverter(self._payloads.names, is_v2=is_v2)
-        value = converter.convert(self._type, parse_value(document, WrittenNumber))
+        value = self._converters[is_v2].convert(self._type, parse_value(document, WrittenNumber))
         return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
@@ -64,4 +75,5 @@ class AvroSchema(ParsedSchema):
 
     def _read(self, payload: bytes, *, is_v2: bool) -> Any:
         """Serializers leave out the length if the whole schema is `bytes`."""
-        return to_json(self._type, payload if self._type.kind == "bytes" else self._payloads.read(payload), is_v2=is_v2)
+        value = payload if self._type.kind == "bytes" else self._payloads.read(payload)
+        return to_json(self._type, value, self._converters[is_v2])

@@ -1,19 +1,23 @@
 """Parses Avro schemas into types, and into the form that decides whether two are the same.
 
 That form has full names and no `{"type":"string"}`. Unlike Avro's Parsing Canonical Form it keeps defaults, docs and
-logical types. As in Java, a default need not fit its type: connectors write such schemas.
+logical types. A default need not fit its type, since connectors write such schemas; it then counts as none.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from schemas.errors import invalid_schema, shorten
+from schemas.errors import RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import quote
 
+if TYPE_CHECKING:
+    from collections.abc import Container
+
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
+NAMED_KINDS: Final = ("record", "error", "enum", "fixed")
 _NAME: Final = re.compile(r"[^\W\d]\w*")
 
 
@@ -49,10 +53,19 @@ class AvroParser:
         self._named: dict[str, AvroType] = {}
         self._of_this_file: set[str] = set()
 
+    @property
+    def names(self) -> Container[str]:
+        return self._named.keys()
+
     def parse_file(self, document: Any) -> tuple[AvroType, Any]:
-        """Return the type, and the canonical form of the document."""
+        """Return the type, and the canonical form of the document. A file that is refused defines no types."""
         self._of_this_file, self.odd_names = set(), []
-        return self._parse(document, "", "")
+        before = dict(self._named)
+        try:
+            return self._parse(document, "", "")
+        except RegistryError:
+            self._named = before
+            raise
 
     def _parse(self, document: Any, namespace: str, place: str) -> tuple[AvroType, Any]:
         if isinstance(document, str):
@@ -62,7 +75,7 @@ class AvroParser:
             return self._union(document, namespace, place)
         if not isinstance(document, dict) or not isinstance(kind := document.get("type"), str):
             _refuse(place, f'a type is a name, a list, or an object with a name as its "type", not {quote(document)}')
-        if kind in ("record", "error", "enum", "fixed"):
+        if kind in NAMED_KINDS:
             return self._define(document, namespace, place)
         if kind in ("array", "map"):
             key = "items" if kind == "array" else "values"
@@ -74,9 +87,9 @@ class AvroParser:
         return found, found.label if len(document) == 1 else {**document, "type": found.label}
 
     def _find(self, name: str, namespace: str, place: str) -> AvroType:
-        found = self._named.get(_full_name(name, namespace)) or self._named.get(name)
+        found = self._named.get(full_name(name, namespace)) or self._named.get(name)
         if found is None:
-            _refuse(place, f"the type {quote(name)} is unknown: define it before its use, or name it as a reference")
+            _refuse(place, f"the type {quote(name)} is unknown: define it, or name it as a reference")
         return found
 
     def _union(self, document: list[Any], namespace: str, place: str) -> tuple[AvroType, Any]:
@@ -90,14 +103,14 @@ class AvroParser:
         kind, own = document["type"], document.get("namespace")
         if own is not None and not isinstance(own, str):
             _refuse(place, f"a namespace is a text, not {quote(own)}")
-        name = _full_name(self._name_in(document, place), namespace if own is None else own)
+        name = full_name(self._name_in(document, place), namespace if own is None else own)
         if name in self._of_this_file or name in PRIMITIVES:
             _refuse(place, f"the type {quote(name)} is defined twice: refer to it by its name the second time")
         self._of_this_file.add(name)
         namespace, place = name.rpartition(".")[0], place or name.rpartition(".")[2]
         canonical = {key: value for key, value in document.items() if key != "namespace"} | {"name": name}
         if aliases := _aliases_in(document, place):
-            canonical["aliases"] = sorted(_full_name(alias, namespace) for alias in aliases)
+            canonical["aliases"] = sorted(full_name(alias, namespace) for alias in aliases)
         defined = self._named[name] = AvroType("record" if kind == "error" else kind, canonical, name)
         if kind == "enum":
             self._check_enum(document, place)
@@ -142,7 +155,7 @@ class AvroParser:
         return name
 
 
-def _full_name(name: str, namespace: str) -> str:
+def full_name(name: str, namespace: str) -> str:
     return name.removeprefix(".") if "." in name or not namespace else f"{namespace}.{name}"
 
 

@@ -3,19 +3,27 @@
 In our JSON a union is its plain value, bytes are base64, times are ISO 8601 and decimals are text. In that of v2, which
 is Avro's own, a union is `{"branch": value}`, bytes are Latin-1, and logical types are what they are stored as. A
 writer may always name the branch, and give a time as its number.
+
+Invariant: JSON that was read from a payload is written with the same branches again. So our JSON names the branch too
+where the plain value would mean another one.
 """
+
+from __future__ import annotations
 
 import base64
 import binascii
 import math
 import struct
 import sys
+from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 
 from schemas.errors import MismatchError
 from schemas.formats.avro_logical_types import from_logical, to_logical
 from schemas.formats.avro_types import AvroType
-from schemas.formats.parsed import quote
+from schemas.formats.avro_unions import UnionRules, best_twins, rank_for_number
+from schemas.formats.parsed import WrittenNumber, compact_json, parse_value, quote
 
 _BITS: Final = {"int": 32, "long": 64}
 _NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
@@ -31,28 +39,33 @@ _WANTED: Final = {
 }
 
 
-def to_json(kind: AvroType, value: Any, *, is_v2: bool) -> Any:  # noqa: C901, PLR0911 - a line for each kind of type
-    """Convert what was read; raises MismatchError."""
-    if not is_v2 and "logicalType" in kind.attributes and (text := to_logical(kind, value)) is not None:
+def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:  # noqa: C901, PLR0911 - a line for each kind of type
+    """Convert what was read to JSON that `converter` turns back into the same value; raises MismatchError."""
+    if "logicalType" in kind.attributes and not converter.is_v2 and (text := to_logical(kind, value)) is not None:
         return text
     match kind.kind:
         case "record":
-            return {field.name: to_json(field.type, value[field.name], is_v2=is_v2) for field in kind.fields}
+            return {field.name: to_json(field.type, value[field.name], converter) for field in kind.fields}
         case "union":
             [(index, inner)] = value.items()
-            branch = kind.parts[int(index)]
-            converted = to_json(branch, inner, is_v2=is_v2)
-            return {branch.label: converted} if is_v2 and branch.kind != "null" else converted
+            if inner is None:
+                return None
+            branch = kind.parts[at := int(index)]
+            converted = to_json(branch, inner, converter)
+            is_named = converter.is_v2 or (
+                (at, type(converted)) in converter.rules[kind].doubtful and not converter.means(kind, at, converted)
+            )
+            return {branch.label: converted} if is_named else converted
         case "array":
-            return [to_json(kind.parts[0], one, is_v2=is_v2) for one in value]
+            return [to_json(kind.parts[0], item, converter) for item in value]
         case "map":
-            return {key: to_json(kind.parts[0], one, is_v2=is_v2) for key, one in value.items()}
+            return {key: to_json(kind.parts[0], item, converter) for key, item in value.items()}
         case "enum":
             return _symbol(kind, value)
         case "int" if not -(1 << 31) <= value < 1 << 31:
             raise MismatchError(f"the payload has {value} for an int")
         case "bytes" | "fixed":
-            return value.decode("latin-1") if is_v2 else base64.b64encode(value).decode()
+            return value.decode("latin-1") if converter.is_v2 else base64.b64encode(value).decode()
         case "float" | "double" if not math.isfinite(value):
             return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
         case "float":
@@ -84,15 +97,25 @@ def _fits_float(value: float) -> bool:
     return True
 
 
+class _RulesByUnion(dict[AvroType, UnionRules]):
+    def __missing__(self, union: AvroType) -> UnionRules:
+        return self.setdefault(union, UnionRules(union))
+
+
 class JsonConverter:
     """Converts JSON to what fastavro writes; raises MismatchError."""
 
     def __init__(self, names: dict[AvroType, str], *, is_v2: bool) -> None:
         self._names = names
-        self._is_v2 = is_v2
+        self.is_v2 = is_v2
+        self.rules = _RulesByUnion()
+
+    @cached_property
+    def _defaults(self) -> JsonConverter:
+        return _DefaultConverter(self._names, is_v2=True)
 
     def convert(self, kind: AvroType, value: Any) -> Any:  # noqa: C901, PLR0911, PLR0912 - a line for each kind of type
-        if not self._is_v2 and "logicalType" in kind.attributes and (plain := from_logical(kind, value)) is not None:
+        if not self.is_v2 and "logicalType" in kind.attributes and (plain := from_logical(kind, value)) is not None:
             value = plain
         match kind.kind, value:
             case ("null", None) | ("boolean", bool()) | ("string", str()):
@@ -118,7 +141,8 @@ class JsonConverter:
             case "record", dict():
                 return self._record(kind, value)
             case "union", _:
-                return self._branch(kind, value)
+                at, converted = self._branch(kind, value)
+                return f"{self._names[kind]}_{at}", {str(at): converted}
         raise MismatchError(f"must be {_wanted(kind)}, not {quote(value)}")
 
     def _inner(self, kind: AvroType, value: Any, step: str | int) -> Any:
@@ -131,9 +155,9 @@ class JsonConverter:
     def _octets(self, kind: AvroType, value: str | bytes) -> bytes:
         if isinstance(value, str):
             try:
-                value = value.encode("latin-1") if self._is_v2 else base64.b64decode(value, validate=True)
+                value = value.encode("latin-1") if self.is_v2 else base64.b64decode(value, validate=True)
             except (binascii.Error, ValueError):
-                raise MismatchError(f"must be bytes in {'Latin-1' if self._is_v2 else 'base64'}") from None
+                raise MismatchError(f"must be bytes in {'Latin-1' if self.is_v2 else 'base64'}") from None
         if kind.kind == "fixed" and len(value) != kind.attributes["size"]:
             raise MismatchError(f"must have {kind.attributes['size']} bytes, not {len(value)}")
         return value
@@ -149,42 +173,87 @@ class JsonConverter:
                 raise MismatchError("is missing, and has no default", field.name)
             else:
                 try:  # a schema has its defaults in Avro's own JSON
-                    converted[field.name] = JsonConverter(self._names, is_v2=True).convert(
-                        field.type, field.attributes["default"]
-                    )
+                    converted[field.name] = self._defaults.convert(field.type, field.attributes["default"])
                 except MismatchError:
                     raise MismatchError("is missing, and its default does not fit its type", field.name) from None
         return converted
 
-    def _branch(self, union: AvroType, value: Any) -> tuple[str, dict[str, Any]]:
-        """Choose the branch that the value names, else the first that it fits, or that keeps most of a number."""
-        plain = [(at, value) for at in range(len(union.parts))]
-        if isinstance(value, int | float):
-            plain.sort(key=lambda one: _rank(union.parts[one[0]], value))
-        named = []
+    def means(self, union: AvroType, at: int, value: Any) -> bool:
+        """Whether a value of the output, when it is printed and written again, takes the branch with this index."""
+        return self._takes(union, at, parse_value(compact_json(value), WrittenNumber))
+
+    def _takes(self, union: AvroType, at: int, value: Any) -> bool:
+        try:
+            return self._branch(union, value)[0] == at
+        except MismatchError:
+            return False
+
+    def _branch(self, union: AvroType, value: Any) -> tuple[int, Any]:
+        """Return the index of the branch that the value names or means, and the converted value."""
         if isinstance(value, dict) and len(value) == 1:
-            named = [(at, value[one.label]) for at, one in enumerate(union.parts) if one.label in value]
-        mismatches = []
-        for at, inner in named + plain if self._is_v2 else plain + named:
+            for at, branch in enumerate(union.parts):
+                if branch.label in value:
+                    return self._named_branch(union, at, value)
+        return self._plain_branch(union, value)
+
+    def _named_branch(self, union: AvroType, at: int, value: dict[str, Any]) -> tuple[int, Any]:
+        """Choose for an object whose only key is the name of a branch. It may also be a map or a record."""
+        [inner] = value.values()
+        try:
+            named = at, self.convert(union.parts[at], inner)
+        except MismatchError as mismatch:
+            return self._plain_branch(union, value, mismatch)
+        if not self.is_v2 and any(branch.kind in ("map", "record") for branch in union.parts):
+            with suppress(MismatchError):
+                plain = self._plain_branch(union, value)
+                # It fits both ways. The key is a name only if the inner value has no other way to get its branch.
+                if self._takes(union, at, inner):
+                    return plain
+        return named
+
+    def _plain_branch(self, union: AvroType, value: Any, *earlier: MismatchError) -> tuple[int, Any]:
+        """Choose the branch that changes the value least. `earlier`: why it does not fit the branch that it names."""
+        rules, mismatches = self.rules[union], list(earlier)
+        order = rules.text_order if isinstance(value, str) else range(len(union.parts))
+        if isinstance(value, int | float):
+            order = sorted(order, key=lambda at: rank_for_number(union.parts[at], value))
+        for at in order:
+            branch = union.parts[at]
+            if branch.kind == "null" and value is not None:
+                continue
             try:
-                return f"{self._names[union]}_{at}", {str(at): self.convert(union.parts[at], inner)}
+                converted = self.convert(branch, value)
             except MismatchError as mismatch:
-                if union.parts[at].kind != "null":
-                    mismatches.append(mismatch)
+                mismatches.append(mismatch)
+            else:
+                return self._best_twin(union, at, value, converted) if branch.kind in rules.twins else (at, converted)
         deepest = max(mismatches, key=lambda mismatch: len(mismatch.place), default=None)
         if deepest is not None and (deepest.place or len(mismatches) == 1):
             raise deepest
         raise MismatchError(f"must be {_wanted(union)}, not {quote(value)}")
 
+    def _best_twin(self, union: AvroType, first: int, value: Any, converted: Any) -> tuple[int, Any]:
+        """Choose between the first record, enum or fixed that takes a value and the later ones of its kind."""
+        fitting = {union.parts[first]: (first, converted)}
+        for at, branch in enumerate(union.parts[first + 1 :], first + 1):
+            if branch.kind == union.parts[first].kind:
+                with suppress(MismatchError):
+                    fitting[branch] = at, self.convert(branch, value)
+        best, *others = best_twins(list(fitting), value)
+        if others:
+            example = f"{{{quote(best.name)}: ...}}"
+            raise MismatchError(f"fits both {best.name} and {others[0].name}: name the branch, as in {example}")
+        return fitting[best]
 
-def _rank(branch: AvroType, number: float) -> int:
-    """Whole numbers come first, and last the branches that may round this number."""
-    if branch.kind == "double":
-        text = str(number)
-        return 2 if len(text) > sys.float_info.dig and text != repr(float(text)) else 1
-    if branch.kind in _BITS and "logicalType" not in branch.attributes:
-        return 0
-    return 3 if branch.kind == "float" else 1
+
+class _DefaultConverter(JsonConverter):
+    """Converts the defaults of fields. Avro gives a default the first branch of a union that it fits."""
+
+    def _branch(self, union: AvroType, value: Any) -> tuple[int, Any]:
+        for at, branch in enumerate(union.parts):
+            with suppress(MismatchError):
+                return at, self.convert(branch, value)
+        return super()._branch(union, value)  # some generators name the branch
 
 
 def _wanted(kind: AvroType) -> str:

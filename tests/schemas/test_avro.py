@@ -1,14 +1,20 @@
 """Avro: which schemas are the same, which read each other, and their JSON."""
 
+import contextlib
 import datetime as dt
 import io
+import itertools
 import json
+import random
 from decimal import Decimal
 
 import fastavro
 import pytest
 
 from schemas.errors import MismatchError, RegistryError
+from schemas.formats.avro_schema import AvroSchema
+from schemas.formats.avro_values import JsonConverter
+from schemas.model import Definition, SchemaFile
 from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, parse, record
 from wire.records import encode_varint
 
@@ -50,6 +56,9 @@ def nested(depth):
         (record(("a", "int"), ("a", "int")), "Order.a: the field is there twice"),
         (record(("a", ["int", {"type": "int"}])), "Order.a: a union must not have a type twice"),
         (record(("a", record())), "is defined twice"),
+        (record(("a", enum("S")), ("b", enum("M"))), '"Size" is defined twice, in different ways'),
+        (record(("a", "Size"), ("b", enum("S", namespace="other"))), 'Order.a: the type "Size" is unknown'),
+        ([enum("S"), enum("S")], "a union must not have a type twice"),
         (record(("a", enum("S", default="M"))), 'the default "M" is none of the symbols'),
         ({"type": "record", "name": "R"}, 'needs "fields"'),
         (record(("first-name", "int")), '"first-name" is no name'),
@@ -68,6 +77,76 @@ def test_a_default_that_does_not_fit_is_refused_only_when_it_is_needed():
     assert b"\x02" == schema.encode(b'{"a":1}', is_v2=False)
     with pytest.raises(MismatchError, match="a: is missing, and its default does not fit"):
         schema.encode(b"{}", is_v2=False)
+
+
+PRICE = record(("cents", "long"), ("currency", "string", "EUR"), name="Price")
+
+
+@pytest.mark.parametrize(
+    ("kind", "fitting", "unfit"),
+    [
+        ("string", [""], [None, 0]),
+        ("int", [0, -(2**31)], ["0", 2**31, 1.0, True]),
+        ("double", [1, 1.5, "NaN", "1.5"], ["", None, False]),
+        (["null", "long"], [None, 1], ["null", {"long": 1}]),
+        (enum("S"), ["S"], ["M", 0]),
+        (logical("bytes", "decimal", precision=4), ["\0"], [0]),
+        ({"type": "array", "items": "int"}, [[], [1]], ["[]", ["1"], {}]),
+        ({"type": "map", "values": "int"}, [{}], [[], {"a": None}]),
+        (PRICE, [{"cents": 1}, {"cents": 1, "more": 2}], [{}, {"cents": "1"}, None]),
+        (["null", "Order"], [None], [{}]),  # the default would need itself
+    ],
+)
+def test_a_default_counts_only_if_it_fits_its_type(kind, fitting, unfit):
+    for default in fitting:
+        assert [] == avro(record(("new", kind, default))).problems_reading(avro(record()))
+    for default in unfit:
+        stored = avro(record(("new", kind, default)))
+        [problem] = stored.problems_reading(avro(record()))
+        assert problem.endswith(f"its default {json.dumps(default)} does not fit its type")
+        assert [] == avro(record(("new", kind, default), doc="later")).problems_reading(stored)
+
+
+def from_text(text):
+    return AvroSchema(Definition("AVRO", (SchemaFile("", text),)))
+
+
+BOX = record(("size", "Size"), ("order", ["null", "top.Order"]), name="Box")
+FOR_JAVA_ONLY = [
+    (
+        '/* a "b" */ {"type": // c\n "enum", "name": "Size", "symbols": ["S"], "doc": "\\" http://a /* b */"}',
+        enum("S", doc='" http://a /* b */'),
+    ),
+    (record(("a", ["null", "Size"]), ("b", enum("S"))), record(("a", ["null", enum("S")]), ("b", "Size"))),
+    (record(("a", enum("S")), ("b", enum("S", doc="again"))), record(("a", enum("S")), ("b", "Size"))),
+    (
+        record(("a", PRICE), ("b", record(("cents", {"type": "long"}), ("currency", "string", "EUR"), name="Price"))),
+        record(("a", PRICE), ("b", "Price")),
+    ),
+    (  # Box has its namespace from the record around its definition
+        record(("a", "in.Box"), ("b", record(("c", BOX), ("d", enum("S")), name="in.Pack")), name="top.Order"),
+        record(
+            ("a", record(("size", enum("S")), ("order", ["null", "top.Order"]), name="in.Box")),
+            ("b", record(("c", "Box"), ("d", "Size"), name="in.Pack")),
+            name="top.Order",
+        ),
+    ),
+]
+
+
+@pytest.mark.parametrize(("given", "usual"), FOR_JAVA_ONLY)
+def test_a_text_that_only_java_takes_is_stored_as_the_one_that_all_take(given, usual):
+    parsed = from_text(given if isinstance(given, str) else json.dumps(given))
+    parsed.check_new()
+    assert avro(usual).canonical == parsed.canonical == from_text(parsed.text).canonical
+    assert avro(usual).normal_form() == parsed.normal_form()
+    fastavro.parse_schema(json.loads(parsed.text))
+
+
+def test_a_valid_text_is_stored_as_it_is_and_an_error_keeps_its_line():
+    assert ' {"type": "long"}\n' == from_text(' {"type": "long"}\n').text
+    with pytest.raises(RegistryError, match="line 3 column 7"):
+        from_text("/* a\nb */\n/* */ ]")
 
 
 @pytest.mark.parametrize(
@@ -238,6 +317,88 @@ def test_a_number_keeps_its_digits(schema, given, read):
 def test_a_decimal_with_too_many_digits_is_refused_although_a_float_would_drop_them():
     with pytest.raises(MismatchError, match="18 after the point"):
         avro(MONEY).encode(b"1.0000000000000000001", is_v2=False)
+
+
+CREATED, DELETED = (record(("id", "long"), name=name) for name in ("Created", "Deleted"))
+NOTED = record(("id", "long"), ("note", "string", ""), name="Noted")
+BRANCHES = [
+    ("null", [None]),
+    ("int", [5]),
+    ("long", [5, 2**40]),
+    ("float", [1.5, "NaN"]),
+    ("double", [1.5, 1e300, "NaN"]),
+    ("string", ["test", "S", "NaN", "1.5", "1970-01-02"]),
+    ("bytes", ["\xb5\xeb-", ""]),
+    (logical("int", "date"), [1, 2**30]),
+    ({"type": "fixed", "name": "Raw", "size": 3}, ["\xb5\xeb-"]),
+    (logical("fixed", "decimal", precision=6, size=3) | {"name": "Cents"}, ["\0\x04\xd2"]),
+    (enum("S", "test"), ["S", "test"]),
+    (enum("S", "M", name="Shape"), ["S", "M"]),
+    (CREATED, [{"id": 7}]),
+    (DELETED, [{"id": 7}]),
+    (NOTED, [{"id": 7, "note": ""}]),
+    (record(("long", "long"), name="Odd"), [{"long": 5}]),
+    ({"type": "map", "values": "long"}, [{"id": 7}, {"long": 5}, {}]),
+    ({"type": "map", "values": {"type": "map", "values": "long"}}, [{"Deleted": {"id": 7}}, {"map": {"id": 7}}]),
+]
+"""Types, each with values in the JSON of v2 that look like those of others."""
+
+
+def label_of(kind):
+    return kind if isinstance(kind, str) else kind.get("name", kind["type"])
+
+
+def test_json_that_was_read_is_written_with_the_same_branch_and_names_it_only_if_it_must():
+    rng = random.Random(1)
+    for union in [*itertools.permutations(BRANCHES, 2), *(rng.sample(BRANCHES, 6) for _ in range(40))]:
+        if len({label_of(kind) for kind, _ in union}) < len(union):
+            continue
+        parsed = avro([kind for kind, _ in union])
+        for kind, values in union:
+            for value in values:
+                payload = parsed.encode(json.dumps({label_of(kind): value}).encode(), is_v2=True)
+                shown = parsed.decode(payload, is_v2=False)
+                assert payload == parsed.encode(shown, is_v2=False), (parsed.text, shown)
+                if shown != (plain := avro([kind]).decode(b"\0" + payload[1:], is_v2=False)):
+                    with contextlib.suppress(MismatchError):
+                        assert payload != parsed.encode(plain, is_v2=False), (parsed.text, shown)
+
+
+@pytest.mark.parametrize(
+    ("union", "given", "branch"),
+    [
+        (["bytes", "string"], "test", "string"),
+        (["bytes", enum("OPEN")], "OPEN", "Size"),
+        ([MONEY, "string"], "007", "string"),
+        (["double", "string"], "NaN", "string"),
+        ([NOTED, CREATED], {"id": 7}, "Created"),
+        (["string", {"type": "map", "values": "string"}], {"string": "a"}, "map"),
+    ],
+)
+def test_a_value_that_fits_several_branches_takes_the_one_that_changes_it_least(union, given, branch):
+    parsed = avro(union)
+    payload = parsed.encode(json.dumps(given).encode(), is_v2=False)
+    assert {branch: given} == json.loads(parsed.decode(payload, is_v2=True))
+
+
+@pytest.mark.parametrize(("union", "given"), [([CREATED, DELETED], {"id": 7}), ([enum("S"), enum("S", name="B")], "S")])
+def test_a_value_that_fits_two_named_types_must_name_one(union, given):
+    with pytest.raises(MismatchError, match=r"event: fits both \w+ and \w+: name the branch, as in"):
+        avro(record(("event", ["null", *union]))).encode(json.dumps({"event": given}).encode(), is_v2=False)
+
+
+def test_a_default_takes_the_first_branch_that_it_fits():
+    parsed = avro(record(("a", ["bytes", "string"], "x"), ("b", [CREATED, DELETED], {"id": 1})))
+    assert b"\x00\x02x\x00\x02" == parsed.encode(b"{}", is_v2=False)
+
+
+@pytest.mark.parametrize("union", [["null", "string"], ["null", "long", "double", "string"], ["null", CREATED, NOTED]])
+def test_the_output_of_a_usual_union_is_not_tried_out(union, monkeypatch):
+    monkeypatch.delattr(JsonConverter, "means")
+    value = {"id": 7} if CREATED in union else "a"
+    assert value == json.loads(
+        avro(union).decode(avro(union).encode(json.dumps(value).encode(), is_v2=False), is_v2=False)
+    )
 
 
 def test_a_type_of_a_reference_is_found_by_its_name():
