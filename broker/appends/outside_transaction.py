@@ -79,7 +79,9 @@ async def append_records(
     held.reserve(size_bytes := len(batches))
     try:
         correct_timestamps(batches, iterate_batches(batches), sent_ms=call.sent_ms, now_ms=now_ms)
-        checked = await check_at_leader(host.schemas, topic, batches, replica.log.config, now_ms=now_ms)
+        checked = await check_at_leader(
+            host.schemas, topic, batches, replica.log.config, now_ms=now_ms, writers=call.clients
+        )
         appended = await replica.append(
             batches, acks=call.acks, timeout_ms=call.timeout_ms, expected_offset=call.expected_offset, checked=checked
         )

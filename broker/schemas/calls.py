@@ -33,6 +33,15 @@ class KnownSchema(Struct, frozen=True):
     """Those that have it, also in a soft-deleted version."""
 
 
+class Origin(Struct, frozen=True):
+    """For whom a node sends a call that needs the coordinator's worker. Released nodes neither send nor read this."""
+
+    user: str
+    """The name under which the client takes turns."""
+    ticket: str
+    """Names this call in `DropSchemaWork`."""
+
+
 class ListSubjects(BrokerCall[list[str]], frozen=True):
     prefix: str
     deleted: Deleted
@@ -79,6 +88,7 @@ class LookUpSchema(BrokerCall[Registered], frozen=True):
     subject: str
     source: SchemaSource
     deleted: bool = False
+    origin: Origin | None = None
 
 
 class CheckSchema(BrokerCall[list[str]], frozen=True):
@@ -90,6 +100,7 @@ class CheckSchema(BrokerCall[list[str]], frozen=True):
     has_empty_metadata: bool = False
     drafts: dict[str, SchemaSource] | None = None
     """By subject: a schema that is not registered yet, and that references to the version `LATEST` mean."""
+    origin: Origin | None = None
 
 
 class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], frozen=True):
@@ -125,6 +136,7 @@ class RegisterSchema(BrokerCall[Registered], frozen=True):
 
     `source` can't say so: a coordinator of an older release would make the empty metadata part of the fingerprint.
     """
+    origin: Origin | None = None
 
 
 class DeleteVersions(BrokerCall[list[int]], frozen=True):
@@ -158,16 +170,27 @@ class ImportRegistry(BrokerCall[int], frozen=True):
 
     part: RegistryPart
     validate_only: bool
+    origin: Origin | None = None
 
 
 class ForgetSchemas(BrokerCall[None], frozen=True):
     """From the coordinator to every node, after a permanent deletion."""
 
 
+class DropSchemaWork(BrokerCall[None], frozen=True):
+    """The client of a call has left, so the coordinator need not begin further jobs for it."""
+
+    ticket: str
+
+
 COORDINATOR_CALLS: Final = tuple(
-    call for call in BrokerCall.__subclasses__() if call.__module__ == __name__ and call is not ForgetSchemas
+    call
+    for call in BrokerCall.__subclasses__()
+    if call.__module__ == __name__ and call not in (ForgetSchemas, DropSchemaWork)
 )
 """The calls above that the registry's coordinator answers."""
+WORKING_CALLS: Final = (LookUpSchema, CheckSchema, RegisterSchema, ImportRegistry)
+"""These need the coordinator's worker, and have an `origin`."""
 ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectNormalize, SetSubjectMode, ImportRegistry)
 """The first of these creates the registry's log."""
 

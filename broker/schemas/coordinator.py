@@ -4,7 +4,6 @@ Invariants: a change is decided only when all earlier ones are committed, and no
 registrations are checked one after the other (C2). An id is answered only when its schema is committed (C1).
 """
 
-import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -18,6 +17,7 @@ from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import ExportedPart, Registered
 from broker.schemas.jobs import Analyse, Compare
+from broker.schemas.turns import Turns, current_owner, working_for
 from broker.schemas.version_search import AnalysedSchema, VersionSearch
 from broker.schemas.worker_process import WorkerProcess
 from schemas import decisions
@@ -73,7 +73,7 @@ class RegistryCoordinator:
         self._worker = worker
         self._search = VersionSearch(log.registry, worker)
         self._now_ms = now_ms
-        self._turn = asyncio.Lock()
+        self._turns = Turns()
         self._exports: dict[str, list[Entry]] = {}
 
     async def answer(self, call: BrokerCall[Answer]) -> Answer:
@@ -84,9 +84,13 @@ class RegistryCoordinator:
 
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[None]:
-        async with self._turn:
+        await self._turns.acquire()
+        try:
             await self._log.settle()  # an earlier write may have outlived its request
-            yield
+            with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for its jobs
+                yield
+        finally:
+            self._turns.release()
 
     # ---- schemas
 

@@ -7,9 +7,12 @@ imported with the first call or shard, so a cluster without schemas does not hol
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+import secrets
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
 
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.coordination.shard import not_coordinator
@@ -17,6 +20,7 @@ from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.client import SchemaClient
 from broker.schemas.log_events import EVENTS
+from broker.schemas.turns import Owner, current_owner, working_for
 from broker.schemas.worker_process import WorkerProcess
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
 from metadata.topic_names import SCHEMAS_TOPIC, schema_log_in
@@ -25,6 +29,7 @@ from schemas.errors import Code, RegistryError
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from uuid import UUID
 
     from broker.calls.broker_calls import BrokerCalls
@@ -39,6 +44,8 @@ if TYPE_CHECKING:
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 GRACE_S: Final = 5.0
 FORGET_S: Final = 1.0
+LOOK_S: Final = 0.1
+"""How often a node looks whether the client of a call is still connected."""
 
 
 class RegistryHost(CoordinatorHost["RegistryShard"]):
@@ -58,6 +65,9 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
         self._quorum_id: UUID | None = None
         self._searched: object = None
         """The topics among which the log was not found."""
+        self._has_left: dict[str, bool] = {}
+        """By the ticket of each call that is being answered: whether its client has left."""
+        broker_calls.incoming.serve(calls.DropSchemaWork, self._drop_work)
         for call_type in calls.COORDINATOR_CALLS:
             broker_calls.incoming.serve(call_type, self._answer)
         broker_calls.incoming.serve(calls.ForgetSchemas, self._forget)
@@ -114,14 +124,40 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             except RefusedError as refused:
                 raise RegistryError(Code.NOT_PERMITTED, refused.message) from None
             await self.make_topic()
-        with calls.refusals_as_received():
-            return await self._calls.call(self.coordinator_of("").broker_id, call, timeout_s=calls.ANSWER_S + GRACE_S)
+        broker_id = self.coordinator_of("").broker_id
+        with calls.refusals_as_received(), self._with_origin(call, broker_id) as sent:
+            answer: Answer = await self._calls.call(broker_id, sent, timeout_s=calls.ANSWER_S + GRACE_S)
+        return answer
+
+    @contextmanager
+    def _with_origin(self, call: BrokerCall[Any], broker_id: int) -> Iterator[BrokerCall[Any]]:
+        """Name the client in a call that needs the worker, and tell the coordinator if that client leaves."""
+        if not isinstance(call, calls.WORKING_CALLS):
+            yield call
+            return
+        owner, ticket, loop = current_owner(), secrets.token_hex(8), asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
+
+        def look() -> None:
+            nonlocal timer
+            if owner.has_left():  # a coordinator of an older release refuses this call, and does the work
+                dropping = self._calls.call(broker_id, calls.DropSchemaWork(ticket))
+                self._node.tasks.start(dropping, "drop schema work", may_raise=(RefusedError, OutcomeUnknownError))
+            else:
+                timer = loop.call_later(LOOK_S, look)
+
+        timer = loop.call_later(LOOK_S, look)
+        sent = structs.replace(call, origin=calls.Origin(owner.user, ticket))
+        try:
+            yield sent
+        finally:
+            timer.cancel()
 
     # ---- as the coordinator
 
     async def _answer(self, call: BrokerCall[Any]) -> Any:
         shard = self.shard_at(0)
-        with calls.refusals_as_sent():
+        with calls.refusals_as_sent(), self._for_client_of(call):
             try:
                 async with asyncio.timeout(calls.ANSWER_S):
                     answer = await shard.coordinator.answer(call)
@@ -142,6 +178,21 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             brokers = [broker.broker_id for broker in self._node.image.brokers.values() if not broker.fenced]
             await asyncio.gather(*map(self._make_forget, brokers))
         return answer
+
+    @contextmanager
+    def _for_client_of(self, call: BrokerCall[Any]) -> Iterator[None]:
+        """Do the jobs of a call in the turns of its client. All calls that name no client share one user's turns."""
+        origin = (call.origin if isinstance(call, calls.WORKING_CALLS) else None) or calls.Origin("", "")
+        self._has_left[origin.ticket] = False
+        try:
+            with working_for(Owner(origin.user, lambda: self._has_left.get(origin.ticket, False))):
+                yield
+        finally:
+            self._has_left.pop(origin.ticket, None)
+
+    async def _drop_work(self, call: calls.DropSchemaWork) -> None:
+        if call.ticket in self._has_left:
+            self._has_left[call.ticket] = True
 
     async def _make_forget(self, broker_id: int) -> None:
         """A node that misses this checks its cached schemas within a minute."""

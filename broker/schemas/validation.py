@@ -5,13 +5,15 @@ after which it tries again.
 """
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from broker.access.identity import Identity
 from broker.batch_checks import LOOP_WEIGHT_MAX, check_if_long, weight_of_batch
 from broker.errors import OutcomeUnknownError
 from broker.schemas.client import SchemaClient
+from broker.schemas.turns import Owner, current_owner, user_of, working_for
 from broker.steps import collect
 from logstore.append_rules import RECORDS_NAMED_MAX, CheckedBatches, check_append
 from logstore.log_config import LogConfig
@@ -191,17 +193,31 @@ async def _problems(
 
 
 async def check_and_validate(
-    client: SchemaClient, validation: Validation, buffer: Buffer, config: LogConfig, *, now_ms: int
+    client: SchemaClient,
+    validation: Validation,
+    buffer: Buffer,
+    config: LogConfig,
+    *,
+    now_ms: int,
+    writers: Sequence[Identity] = (),
 ) -> CheckedBatches:
-    """Raises as `check_append`."""
+    """Raises as `check_append`. `writers`: those whose records these are; by default the client of the request."""
     checked = await check_if_long(buffer, config, now_ms=now_ms)
-    return await _validate(client, validation, checked or check_append(buffer, config, now_ms=now_ms))
+    # The work goes on if the writer leaves, because a producer with acks=0 may close its connection at once.
+    with working_for(Owner(user_of(writers[0]) if writers else current_owner().user)):
+        return await _validate(client, validation, checked or check_append(buffer, config, now_ms=now_ms))
 
 
 def check_at_leader(
-    client: SchemaClient, topic: Topic, buffer: Buffer, config: LogConfig, *, now_ms: int
+    client: SchemaClient,
+    topic: Topic,
+    buffer: Buffer,
+    config: LogConfig,
+    *,
+    now_ms: int,
+    writers: Sequence[Identity] = (),
 ) -> Awaitable[CheckedBatches | None]:
     """As `check_if_long`, with the validation that the topic demands."""
     if (validation := validation_of(topic)) is None:
         return check_if_long(buffer, config, now_ms=now_ms)
-    return check_and_validate(client, validation, buffer, config, now_ms=now_ms)
+    return check_and_validate(client, validation, buffer, config, now_ms=now_ms, writers=writers)

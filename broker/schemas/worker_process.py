@@ -13,6 +13,7 @@ from msgspec import msgpack
 
 from broker.event_log import logger
 from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, JobAnswer, Result
+from broker.schemas.turns import Turns
 from kraft.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition
@@ -37,20 +38,20 @@ class TooCostlyError(RegistryError):
 
 
 class WorkerProcess:
-    """Takes jobs in the order of their arrival. Used on the node's loop."""
+    """Does one job at a time, and the users take turns. Call its methods on the node's loop."""
 
     def __init__(self, name: str, tasks: Tasks) -> None:
         self.ended_count = 0
         """How often a job has ended the process."""
         self._name = name
         self._process: asyncio.subprocess.Process | None = None
-        self._turn = asyncio.Lock()
+        self._turns = Turns()
         self._tasks = tasks.child()
         self._idle: asyncio.TimerHandle | None = None
 
     async def run(self, job: Job[Result]) -> Result:
         """Raises RegistryError, or RefusedError if another attempt may succeed."""
-        await self._turn.acquire()
+        await self._turns.acquire()
         running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
         running.add_done_callback(self._on_done)
         outcome = await asyncio.shield(running)  # a caller that gives up must not leave its result to the next
@@ -128,7 +129,7 @@ class WorkerProcess:
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         if not task.cancelled() and self._process is not None and self._process.stdin is not None:
             self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
-        self._turn.release()
+        self._turns.release()
 
     async def _end(self, *, kills: bool) -> int | None:
         """Return the exit status."""

@@ -18,6 +18,7 @@ from api.http.routing.paths import path_text
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import check_metadata
 from broker.access.audit import REQUESTER
+from broker.schemas.turns import CONNECTION
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -48,6 +49,7 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     else:
         login = Login(client, challenge_of(node))
     REQUESTER.set(login.identity)
+    CONNECTION.set(request.transport)
     rights = Rights(node.authorizer, login, NOTHING if route is None else route.needs)
     begin_request(rights)
     rights.check_path(partial(path_text, request))

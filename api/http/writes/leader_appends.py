@@ -233,7 +233,9 @@ async def append_batches(
             acks=options.acks,
             timeout_ms=left_ms(),
             expected_offset=options.expected_offset,
-            checked=await check_at_leader(context.node.schemas, topic, buffer, replica.log.config, now_ms=wall_ms),
+            checked=await check_at_leader(
+                context.node.schemas, topic, buffer, replica.log.config, now_ms=wall_ms, writers=clients
+            ),
         )
         return AppendedRecords(
             appended.base_offset, appended.last_offset, appended.timestamp_ms, leader, appended.is_duplicate

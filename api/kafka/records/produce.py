@@ -185,7 +185,10 @@ class _Produce:
             if checked.fault is not None or passes_at_once(node.schemas, validation, checked.batches):
                 return checked
         self._validated_weight = 0
-        return asyncio.ensure_future(check_and_validate(node.schemas, validation, records, config, now_ms=now_ms))
+        writers = (self._caller.identity,)
+        return asyncio.ensure_future(
+            check_and_validate(node.schemas, validation, records, config, now_ms=now_ms, writers=writers)
+        )
 
     # -- answering
 
