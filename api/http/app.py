@@ -44,7 +44,7 @@ from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import route_of
-from api.http.routing.without_metadata import doubt_absence
+from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.reconnection import try_again_reply
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
@@ -148,7 +148,10 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
     except ConnectionError:
         raise  # the client has closed the connection
     except Exception as failure:  # noqa: BLE001 - every failure of a handler is answered or logged here
-        error = doubt_absence(context_of(request).node, route_of(request), _as_api_error(request, failure))
+        node, route = context_of(request).node, route_of(request)
+        has_password = request.headers.get("Authorization", "").lower().startswith("basic ")
+        error = doubt_absence(node, route, _as_api_error(request, failure))
+        error = doubt_login(node, route, error, has_password=has_password)
     if request.writer.output_size > 0:
         raise ConnectionResetError("an answer has begun: another one cannot follow it")
     if isinstance(error, StaleRouteError) and is_forwarded(request):

@@ -43,6 +43,13 @@ def doubt_absence(node: Node, route: Route | None, error: ApiError) -> ApiError:
     return error
 
 
+def doubt_login(node: Node, route: Route | None, error: ApiError, *, has_password: bool) -> ApiError:
+    """Return 503 for a 401 of a node without metadata: it knows no users yet, so the password may be right."""
+    if error.status == 401 and has_password and not node.image.brokers and route is not None:
+        return _try_again(node, route, "has no metadata yet, so it can't check a password")
+    return error
+
+
 def _needs_metadata(route: Route) -> bool:
     return not route.is_open and route.path not in ALWAYS_SERVED
 

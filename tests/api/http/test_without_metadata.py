@@ -46,3 +46,17 @@ async def test_a_node_that_has_not_registered_does_not_say_that_a_topic_is_missi
             await member.stop()
         await cluster.start_node(1)
         assert 503 == (await cluster.client.get(cluster.url(f"{CLUSTER}/topics/later"))).status
+
+
+async def test_a_node_without_metadata_does_not_refuse_a_password_that_it_cannot_check(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr("api.http.access.login.is_loopback", lambda _: False)
+    cluster = RealCluster(tmp_path, 3, http=HttpSettings(needs_login=True))
+    try:
+        await cluster.start_node(1)
+        url = cluster.url(f"{CLUSTER}/health")
+        assert 401 == (await cluster.client.get(url)).status
+        answer = await cluster.client.get(url, headers={"Authorization": "Basic YW5uOnNlY3JldA=="})
+        assert 503 == answer.status
+        assert "can't check a password" in await answer.text()
+    finally:
+        await cluster.__aexit__()
