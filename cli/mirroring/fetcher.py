@@ -33,7 +33,7 @@ SHORT_WAIT_MS: Final = 50
 REMOTE_WAITS_MS: Final = (500, 2_000, 8_000, 20_000)
 """The waits, one after another, for a partition that has records of which none come.
 
-Before 3.8, Kafka cancels a read from its remote tier when the fetch's wait is over, and the next fetch starts it anew.
+Before 3.8, Kafka cancels a read from its remote tier when the fetch's wait is over, and the next fetch starts again.
 """
 ROUND_S: Final = 0.2
 """Between fetches that leave nothing behind: each partition with records costs a request and a sync here."""

@@ -302,7 +302,7 @@ class GroupCopier:
         """Returns the offsets that the group keeps instead."""
         if not self._marks_own_offsets:
             self._troubles.warn_once(
-                "this cluster can't tell copied offsets from those that were set here, so a group that was set back "
+                "this cluster does not mark the offsets that were set here, so a group that was set back "
                 "here is moved forward again, and no difference is named: upgrade all nodes, then run "
                 "`kraft cluster upgrade`"
             )

@@ -23,7 +23,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
-    /consumer-lags /remote-storage/checkpoints /remote-storage:adopt
+    /consumer-lags /remote-storage/checkpoints /remote-storage:adopt /group-offsets:copy
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
     /share-groups/{group}/records:acquire /share-groups/{group}/records:acknowledge

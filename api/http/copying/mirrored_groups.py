@@ -70,7 +70,7 @@ async def post_copy(request: web.Request) -> web.StreamResponse:
         raise bad_request("a share group needs a name: group_id is empty")
 
     async def copy(received: GroupRequest) -> web.StreamResponse:
-        check_version(received.context.node.image, SAFEGUARDS_METADATA_VERSION, "telling copies from own offsets")
+        check_version(received.context.node.image, SAFEGUARDS_METADATA_VERSION, "a copy that keeps own offsets")
         offsets = await check_offsets(
             received,
             (

@@ -86,7 +86,7 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
     assert ("", 2) == ((await mirror("-q")).err, len(readings))
 
 
-async def test_m4_a_cluster_that_cannot_tell_its_own_offsets_says_so(mirror, source, target, monkeypatch):
+async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, source, target, monkeypatch):
     monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
     await source.create("t")
     await source.fill(3)
