@@ -131,7 +131,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
     @contextmanager
     def _with_origin(self, call: BrokerCall[Any], broker_id: int) -> Iterator[BrokerCall[Any]]:
-        """Name the client in a call that needs the worker, and tell the coordinator if that client leaves."""
+        """Name the client in a call that needs the worker, and send `DropSchemaWork` if that client leaves."""
         if not isinstance(call, calls.WORKING_CALLS):
             yield call
             return
