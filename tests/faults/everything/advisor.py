@@ -1,6 +1,6 @@
-"""The operator's waits: while he waits for anything he reads health, and runs the very commands that it advises (H3).
+"""The operator, who reads health during every wait, and runs the very commands that it advises (H3).
 
-He runs a command only if the condition that health states for it holds. A command that is not in `CONDITIONS` has
+A command is run only if the condition that health states for it holds. One that is not in `CONDITIONS` has
 none, so new advice is checked without a change here.
 """
 
@@ -55,7 +55,7 @@ class Advisor(Operator):
         super().__init__(cluster)
         self.facts: set[str] = set()
         self.down: set[Node] = set()
-        """The nodes that he has stopped or lost. Any other node that ends must say what helps."""
+        """The nodes that a recipe has stopped or lost. Any other node that ends must say what helps."""
         self.journal = cluster.directory / "operator.log"
         self.reasons: dict[Node, list[str]] = {}
         """What each running node said at the last look."""
@@ -99,14 +99,8 @@ class Advisor(Operator):
         result = commands.run(servers, *words, journal=self.journal, interruption=interruption)
         if DESTRUCTIVE.search(line := " ".join(words)) and (is_hit or result.code != REFUSED):
             ended_s = time.monotonic() + AFTERMATH_S * bool(is_hit and result.code != 0)
-            self._evidence.steps.append(
-                Step(
-                    line,
-                    began_s,
-                    ended_s,
-                    may_reuse_schema_ids=not {"--unclean", "--without-schemas"}.isdisjoint(words),
-                )
-            )
+            may_reuse_ids = "--unclean" in words or "--without-schemas" in words
+            self._evidence.steps.append(Step(line, began_s, ended_s, may_reuse_ids))
         return result
 
     def complete(self, *words: str, may_be_interrupted: bool = False, was_interrupted: bool = False) -> Result:

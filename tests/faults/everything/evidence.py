@@ -57,7 +57,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """The records of which the operator himself has removed the last copy, with a disk or with a topic."""
+    """The records of which the operator has removed the last copy, with a disk or with a topic."""
 
     at_s: float
     texts: frozenset[str]

@@ -4,6 +4,7 @@ Each begins in a well cluster, and ends when its nodes run again. What health ad
 """
 
 import contextlib
+import functools
 import re
 import shutil
 import signal
@@ -35,8 +36,7 @@ def _write_a_while(world: World) -> None:
     world.go_on()
     world.advisor.run("backup")
     world.go_on()
-    if not world.advisor.down:
-        world.wait_well()
+    world.wait_well()
     time.sleep(2)  # sleeps: the groups commit every second
 
 
@@ -204,6 +204,16 @@ def restore_two(world: World) -> None:
         world.wait_ready()
 
 
+def moved(world: World) -> None:
+    """All directories are replaced by exact copies, as in a move to other disks."""
+    world.stop(*world.nodes, may_kill=False)
+    for node in world.nodes:
+        old = node.directory.rename(node.directory.with_name(f"old-{node.node_id}"))
+        shutil.copytree(old, node.directory)
+        shutil.rmtree(old)
+    world.start(*world.nodes)
+
+
 def drill(world: World) -> None:
     """While the cluster is stopped, a copy of its directories runs with the same store, and deletes a topic."""
     with world.applications_stopped():
@@ -258,9 +268,9 @@ def keep_backups(world: World) -> None:
 def open_transaction(world: World) -> None:
     """A backup runs while a transaction is open, with committed records behind it."""
     topic, began_s = world.chance.choice(TOPICS), time.monotonic()
+    serialize = functools.partial(world.shared.serialize, topic)
     (text,) = world.shared.new_texts("open", 1)
     with contextlib.closing(KafkaRequests(world.nodes)) as requests, contextlib.suppress(StepError):
-        serialize = lambda text: world.shared.serialize(topic, text)  # noqa: E731 - an argument of the next line
         context = ProducerContext(world.cluster.kafka_servers, requests, topic, topic, world.chance, serialize)
         producer = LibrdkafkaProducer(context, "long transaction", 45)
         world.evidence.sends.append(Send(f"{topic}-0", (text,), began_s, began_s, Outcome.REFUSED))
@@ -310,7 +320,7 @@ def lost_cluster(world: World) -> None:
             for node in world.nodes:
                 backups.wipe(node)
                 node.config_file.write_text(re.sub(r"(?m)^cluster.id=.*$", new_id, node.config_file.read_text()))
-        world.copy, world.is_copy_before_store = {}, False
+        world.copy = {}
         world.start(*world.nodes, options=FORMAT)
         world.wait_ready()
         world.advisor.complete("restore", str(world.store), "--take-over", may_be_interrupted=True)
@@ -334,7 +344,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
         *(killed, new_disk, lost_majority, lost_directories, second_quorum),
-        *(restore_everything, restore_data, restore_metadata, restore_two, drill),
+        *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, keep_backups, open_transaction),
         *(failing_store, lost_object, lost_cluster, rehearsal),
     )

@@ -65,7 +65,6 @@ class World:
         self.advisor.delete_topics = self.delete_topics
         self.copy: dict[Node, Path] = {}
         """The copies of the nodes' directories, once there are some."""
-        self.is_copy_before_store = False
         self._running: dict[str, Writers | Queue | Group] = {}
         self._protocols = {name: chance.choice(GROUPS[:2]) if name in SLEEPERS else name for name in GROUPS}
         try:
@@ -87,7 +86,6 @@ class World:
         if copies_before_store:
             self.go_on()
             self.copy_directories()
-            self.is_copy_before_store = True
         self.store_topics()
 
     def store_topics(self) -> None:
@@ -184,7 +182,6 @@ class World:
         self.stop(*self.nodes, may_kill=False)
         shutil.rmtree(folder := self.cluster.directory / "copy", ignore_errors=True)
         self.copy = {node: backups.copy(node, folder / str(node.node_id)) for node in self.nodes}
-        self.is_copy_before_store = False
         self.start(*self.nodes)
         self.resume(AHEAD)
         self.wait_well()
@@ -206,8 +203,8 @@ class World:
     def removing(self, *, is_total: bool = False, needs_notice: bool = True) -> Iterator[None]:
         """Note the records of which the operator removes the last copy on a disk meanwhile.
 
-        With `is_total` he also removes all that knows the store's newest files, so only a checkpoint brings records
-        back. The records of the last survey are in a checkpoint, and never count as removed.
+        With `is_total` all metadata goes too, so only a checkpoint brings records back from the store.
+        The records of the last survey are in a checkpoint, and never count as removed.
         """
         disks = [node.directory / "data" for node in self.nodes]
         before = records.texts_in(disks)
