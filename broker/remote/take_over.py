@@ -139,7 +139,10 @@ class TakeOver:
             copy for copy in copies if is_adoptable(copy) or (copy.has_records and copy.topic_id in image.topics)
         ]
         if taken := [copy.name for copy in adopted if image.topic_ids.get(copy.name, copy.topic_id) != copy.topic_id]:
-            raise StoreConflictError(f"this cluster has other topics named {', '.join(taken[:10])}: delete them first")
+            raise StoreConflictError(
+                "this cluster has other topics under names that the store has too, and nothing was changed: give up "
+                f"the records here with `kraft topic delete {' '.join(taken[:10])}`, and run this again"
+            )
         step = self._validate if validate_only else self._adopt
         for some in steps.runs(adopted, TOPICS_AT_ONCE):
             await steps.gather(step(copy, checkpoint, choices) for copy in some)

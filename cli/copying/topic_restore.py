@@ -131,10 +131,10 @@ class TopicRestore:
         if others and not self._were_opened(others):
             names = [topic.name for topic in others]
             existing = f"topic {names[0]} exists" if len(names) == 1 else f"topics {names_text(names)} exist"
-            raise Failure(
-                f"{existing} already, and nothing was changed: --prefix gives other names, --topics selects topics",
-                ExitCode.CONFLICT,
-            )
+            advice = "--prefix gives other names, --topics selects topics"
+            if self._mark:  # a take-over has neither option
+                advice = f"give up the records here with `kraft topic delete {' '.join(names)}`, and run this again"
+            raise Failure(f"{existing} already, and nothing was changed: {advice}", ExitCode.CONFLICT)
         for topic in others:
             topic.is_open = True
 

@@ -185,3 +185,20 @@ async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kra
         await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, "-y")
         assert before == await contents(site, NAMES[:2])
         await stay_well(site, kraft, folder)
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+async def test_h3_a_take_over_names_the_way_past_a_topic_that_was_created_again(site, tmp_path, folder, kraft, policy):
+    await site.create(cleanup_policy=policy)
+    await site.checkpoint()
+    copy = await copy_directories(site, tmp_path / "copy")
+    await kraft(site, "topic", "delete", "t", "-y")
+    await site.create(cleanup_policy=policy)
+    await write_each(site, b"second", 3)
+    await site.checkpoint()
+    stored = await site.read()
+    await put_back(site, copy)
+    refusal = (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
+    await kraft(site, *shlex.split(re.search(r"`kraft (topic [^`]+)`", refusal)[1]), "-y")
+    await kraft(site, "restore", folder, "--take-over", "-y")
+    assert stored == await site.read()

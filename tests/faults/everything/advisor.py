@@ -38,6 +38,7 @@ ONLY_SHOWS = re.compile(r"^kraft (status|log |\w+ (list|describe))")
 DESTRUCTIVE = re.compile(
     r"quorum recover(?!.*--dry-run)|--unclean|--take-over(?! --after-rehearsal)|transaction abort|topic delete"
 )
+DELETION = re.compile(r"`kraft topic delete ([^`]+)`")
 RESTART = "Restart the node"
 CONDITIONS = (
     ("quorum recover", "lost for good", "nodes are lost"),
@@ -208,7 +209,9 @@ class Advisor(Operator):
 
     def _follow_refusal(self, words: list[str], refusal: Result, at: str) -> Result:
         """A take-over refuses to give anything up unasked. It helps all the same if the way out that it names does."""
-        if deletion := re.search(r"`kraft topic delete ([^`]+)`", refusal.errors):
+        deleted = set()
+        while (deletion := DELETION.search(refusal.errors)) and deletion[1] not in deleted:
+            deleted.add(deletion[1])
             self._say(f"  it refuses, and advises {deletion[0]}")
             self._evidence.counts["refusals that advise: kraft topic delete"] += 1
             self.delete_topics(*deletion[1].split())
