@@ -8,6 +8,7 @@ each with one line on stderr.
 import argparse
 import asyncio
 import contextlib
+import faulthandler
 import os
 import signal
 import sys
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
 EXIT_OK: Final = 0
 EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
+STANDARD_ERROR: Final = 2
 NOT_READY_LOG_S: Final = 10.0
 KAFKA_IDLE_S: Final = 600.0
 """As in Kafka, whose clients close idle connections after 9 minutes."""
@@ -81,6 +83,8 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
     """
     if parent is None:  # else SIGHUP means that the parent is gone
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node has certificates to read again
+    # A crash of the interpreter or of a library would otherwise end the node without a word in its log.
+    faulthandler.enable(STANDARD_ERROR)
     options = _parse(arguments)
     try:
         config, warnings = load_config(options.config, os.environ, _overrides(options))

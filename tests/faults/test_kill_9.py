@@ -3,6 +3,8 @@
 import contextlib
 import os
 import random
+import resource
+import signal
 import time
 
 import pytest
@@ -123,3 +125,12 @@ def test_nothing_is_lost_without_faults_either(form: Form, chance: random.Random
     finally:
         workload.stop()
     judge(cluster, workload)
+
+
+@pytest.mark.long
+def test_a_node_that_crashes_writes_the_stacks_of_its_threads_to_its_log(form: Form):
+    node = form(1)[1]
+    resource.prlimit(node.pid, resource.RLIMIT_CORE, (0, 0))
+    node.signal(signal.SIGSEGV)
+    wait_until(lambda: not node.is_running(), "the node has ended")
+    assert "Fatal Python error: Segmentation fault" in node.log_file.read_text()

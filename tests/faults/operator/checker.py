@@ -56,7 +56,7 @@ def _violation(name: str, where: str, records: set[str]) -> Iterator[Violation]:
 def crashes(nodes: Iterable[Node]) -> Iterator[Violation]:
     for node in nodes:
         for line in node.log_file.read_text(errors="replace").splitlines():
-            if "AssertionError" in line or "Traceback" in line:
+            if "AssertionError" in line or "Traceback" in line or "Fatal Python error" in line:
                 yield Violation("assertion", f"node {node.node_id}", line[-1500:])
                 break
 
