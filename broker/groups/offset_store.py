@@ -339,8 +339,8 @@ class OffsetStore:
                 in_use=_topics_in_use(group),
             )
             mirrors = {name for name in group.offsets.by_topic if is_mirror(self._image(), name)}
-            self._delete_unused(group, [one for one in expired if one not in under_way and one.topic not in mirrors])
-            self._renew(group, [one for one in group.offsets.of_topics(mirrors) if one not in under_way], now)
+            self._delete_unused(group, [key for key in expired if key not in under_way and key.topic not in mirrors])
+            self._renew(group, [key for key in group.offsets.of_topics(mirrors) if key not in under_way], now)
         self._effects.merge_writes()
 
     def _renew(self, group: Group, partitions: Iterable[TopicPartition], now: Now) -> None:

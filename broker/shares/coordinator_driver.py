@@ -228,7 +228,7 @@ class ShareCoordinatorDriver:
             ahead = {
                 one: state for one, state in states.items() if one not in starts or starts[one] < state.start_offset
             }
-            ahead = {one: state for one, state in ahead.items() if group is None or not is_kept(group, one)}
+            ahead = {key: state for key, state in ahead.items() if group is None or not is_kept(group, key)}
             core.reset(group_id, ahead, presets, self._position(group_id), now)
 
         series = "only forward" if only_forward else None  # a mirror sends one every second

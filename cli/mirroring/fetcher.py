@@ -90,7 +90,7 @@ class Fetcher:
                 await (self._wait_for_writes() if is_any_left_out else asyncio.sleep(ROUND_S))
                 continue
             is_hurried = is_any_left_out or self._context.has_goals
-            wait_ms = max(SHORT_WAIT_MS if is_hurried else WAIT_MS, *(one.feed.fetch_wait_ms for one in asked))
+            wait_ms = max(SHORT_WAIT_MS if is_hurried else WAIT_MS, *(part.feed.fetch_wait_ms for part in asked))
             try:
                 pause_s = await self._round(asked, wait_ms)
             except Failure as failure:

@@ -243,7 +243,7 @@ class GroupCopier:
         }
         await asyncio.gather(
             *(
-                self._commit(self.groups[name], {key: one for key, one in due.items() if key in same})
+                self._commit(self.groups[name], {key: copy for key, copy in due.items() if key in same})
                 for name, due in moves.items()
             )
         )

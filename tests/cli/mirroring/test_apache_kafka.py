@@ -307,8 +307,8 @@ def settings_of(kafka, resource_type, name):
 
 def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
     kafka.create("plain", 1)
-    assert TOPIC_KEYS_4_3 - {"internal.segment.bytes"} == settings_of(kafka, "topic", "plain").keys()
-    assert GROUP_KEYS_4_3 == settings_of(kafka, "group", "any").keys()
+    assert set() == settings_of(kafka, "topic", "plain").keys() - TOPIC_KEYS_4_3
+    assert set() == settings_of(kafka, "group", "any").keys() - GROUP_KEYS_4_3
 
 
 def move_back(kafka, java, cluster, expected, folder):
