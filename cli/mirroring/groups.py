@@ -259,7 +259,7 @@ class GroupCopier:
         return changed
 
     def _guesses(self, group: SourceGroup) -> dict[Key, SourceOffset]:
-        """Where a share group begins in the partitions for which the source has no start offset.
+        """Where a share group begins in the partitions for which the source has no start offset (M5).
 
         Kafka stores none until the group has finished a job there. With `latest` the best guess is the present end:
         left to its first worker here, the group would skip all jobs that come until then.
