@@ -4,12 +4,13 @@ Runs in the cleaner's thread, step by step, over inactive segments. It uses the 
 the resulting `CleanedSegment`s in place (`cleaner.py`). First an `OffsetMap` is filled with the keys of the dirty part,
 until it is full. Then all segments up to there are copied without superseded records, several small ones into one.
 Sources: Kafka's Cleaner, KIP-58, KIP-534.
-A batch with a wrong CRC raises DamagedSegmentError, records that cannot be decompressed or parsed RefusedError; the log
-stays as it is. Invariants:
+A batch with a wrong CRC raises DamagedSegmentError, malformed records RefusedError; the log stays as it is.
+Invariants:
 - Offsets do not change: a batch keeps its offsets, epoch and sequences.
 - The oldest segments are cleaned first, so a crash never leaves a key's older record without its tombstone.
 - A tombstone is removed only if it was in the clean part before this cleaning (`first_dirty_offset`),
   `delete.retention.ms` after that. Until then consumers that read from the beginning see the deletion.
+- A batch that is too large to decompress stays whole. So do all tombstones after it, because it may have their keys.
 - The last five batches of a producer stay, empty if necessary, since retries are recognized from the log alone (S13).
   So does the last batch of the cleaned part, so that the log's end does not change.
 - Records of aborted transactions supersede nothing, and are removed (T1). A marker stays as long as a batch of its
@@ -26,6 +27,7 @@ from logstore.compaction.transaction_walk import TransactionData, TransactionWal
 from logstore.files.disk import storage_refusal
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, scan_batches
 from logstore.segments.gaps import Gap, next_intact
+from wire.compression import TooLargeError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch
 from wire.record_filter import (
@@ -132,6 +134,7 @@ class Cleaning:
         self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=plan.end_offset - plan.first_dirty_offset)
         self._transactions = TransactionWalk(plan.aborts)
         self._file: CleanedFile | None = None
+        self._has_passed_unread_batch = False
         self._unrested_bytes = self._step_bytes = 0
         self._steps = self._run()
 
@@ -226,7 +229,11 @@ class Cleaning:
     def _add_keys(self, batch: RecordBatch) -> bool:
         """Add the keys of a batch; False if the map is full."""
         base_offset, first_dirty_offset, put = batch.base_offset, self.plan.first_dirty_offset, self._map.put
-        for span in record_spans(batch, uncompressed_records(batch)):
+        try:
+            data = uncompressed_records(batch)
+        except TooLargeError:
+            return True  # its keys are unknown, so they supersede nothing
+        for span in record_spans(batch, data):
             offset = base_offset + span.offset_delta
             if span.key is not None and offset >= first_dirty_offset and not put(span.key, offset):
                 self.end_offset = offset
@@ -317,9 +324,13 @@ class Cleaning:
     def _filtered_data(self, batch: RecordBatch) -> Bytes | None:
         if batch.base_offset >= self.end_offset:
             return batch.source
-        data = uncompressed_records(batch)
+        try:
+            data = uncompressed_records(batch)
+        except TooLargeError:
+            self._has_passed_unread_batch = True
+            return batch.source
         spans = record_spans(batch, data)
-        drops_tombstones = self._drops_tombstones(batch)
+        drops_tombstones = self._drops_tombstones(batch) and not self._has_passed_unread_batch
         committed = spans if self._transactions.abort_of(batch) is None else []
         kept = [span for span in committed if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
         self.totals.removed_records += len(spans) - len(kept)
@@ -327,7 +338,8 @@ class Cleaning:
             if not self._must_stay(batch):
                 return None
             return empty_batch(batch) if spans else batch.source
-        horizon_ms = self._horizon(batch, kept)
+        # Tombstones that must stay get no horizon, which would only call the cleaner back again and again.
+        horizon_ms = None if self._has_passed_unread_batch else self._horizon(batch, kept)
         if horizon_ms is None and len(kept) == len(spans):
             return batch.source
         return filtered_batch(batch, data, kept, horizon_ms=horizon_ms)

@@ -54,6 +54,24 @@ def test_a_batch_that_loses_records_keeps_its_codec_and_its_place(owner, compres
     assert first.crc_is_valid()
 
 
+def test_a_batch_that_is_too_large_stays_whole_and_its_deleted_keys_do_not_come_back(owner, monkeypatch):
+    log = owner.log(config=replace(COMPACT, delete_retention_ms=1000))
+    append_keyed(log, [(b"early", None), (b"other", b"1")])
+    append_keyed(log, [(b"gone", b"x" * 5000), (b"other", b"2")], compression=Compression.ZSTD)
+    append_keyed(log, [(b"gone", None), (b"other", b"3")])
+    append_keyed(log, [(b"other", b"4")])
+    log.roll()
+    commit(owner, log)
+    with monkeypatch.context() as patch:
+        patch.setattr("wire.compression.DECOMPRESSED_BYTES_MAX", 1000)
+        patch.setattr("wire.compression.RATIO_ALWAYS_ALLOWED", 1)
+        for now_ms in 0, 2000:
+            clean(log, now_ms=now_ms)
+        assert not find_cleanable(log, 4000, drops_tombstones=True).is_due
+    assert [2, 3, 4, 6] == [offset for offset, _, _ in read_keyed(log)]
+    assert {b"other": b"4"} == as_map(read_keyed(log))
+
+
 def test_a_tombstone_stays_for_delete_retention_ms_and_is_then_removed(owner):
     config = replace(COMPACT, delete_retention_ms=1000)
     log = owner.log(config=config)
