@@ -23,6 +23,8 @@ RANGES_MAX: Final = 1_000
 """Letters that are taken from the middle of a range divide it, and every write of the state has all ranges."""
 STORED_REASONS_BYTES_MAX: Final = 16 * 1024
 """Reasons beyond this size are kept in the leader's memory alone, because they too are in every write."""
+CLEARED_UNSEALED_MAX: Final = 1_000
+"""As many as one request may name. They too are in every write, until the last letter without a seal is cleared."""
 _SIGNATURE_BYTES: Final = 10
 
 
@@ -39,6 +41,7 @@ class LetterBook:
         """0 until the first letter."""
         self.cleared_count = stored.cleared_count
         self._waiting = list(stored.waiting_letters)
+        self._cleared_unsealed = dict.fromkeys(stored.cleared_unsealed_offsets)
         self._next_number: int | None = None
         self._reasons = {offset: reason.text for reason in stored.reasons for offset in reason.offsets}
 
@@ -127,6 +130,21 @@ class LetterBook:
 
     def remove_all(self) -> None:
         self._waiting.clear()
+        self._cleared_unsealed.clear()
+
+    def note_cleared_unsealed(self, offset: int, *, is_last: bool) -> None:
+        """Remember the job of a cleared letter that has no number. `is_last`: no other such letter waits.
+
+        Such letters are only counted, so clearing one of them twice would take another out of the count.
+        """
+        self._cleared_unsealed[offset] = None
+        if is_last:
+            self._cleared_unsealed.clear()
+        elif len(self._cleared_unsealed) > CLEARED_UNSEALED_MAX:
+            del self._cleared_unsealed[next(iter(self._cleared_unsealed))]
+
+    def has_cleared_unsealed(self, offset: int) -> bool:
+        return offset in self._cleared_unsealed
 
     def _count_up_to(self, number: int) -> int:
         """How many ranges begin at or before the number."""
@@ -155,5 +173,6 @@ class LetterBook:
             seal_key=self.key,
             waiting_letters=list(self._waiting),
             cleared_count=self.cleared_count,
+            cleared_unsealed_offsets=list(self._cleared_unsealed),
             reasons=[StoredReason(text, offsets) for text, offsets in offsets_by_text.items()],
         )

@@ -73,12 +73,14 @@ class _Review:
         queue = self._queue
         if not queue.is_open:
             raise queue.unavailable_error()
-        if claim.seal is None and queue.core.dead_count > queue.letters.waiting_count:
-            # The group has letters from before it sealed them. A person may vouch for one, as a reset would.
-            return None if self._is_chosen else LetterFate.UNSEALED
-        if (seal := queue.letters.read_seal(claim.offset, claim.seal or "")) is None:
+        if (seal := queue.letters.read_seal(claim.offset, claim.seal or "")) is not None:
+            return None if queue.letters.is_waiting(seal.number) else LetterFate.CLEARED_BEFORE
+        if not queue.unsealed_count:
             return LetterFate.UNKNOWN
-        return None if queue.letters.is_waiting(seal.number) else LetterFate.CLEARED_BEFORE
+        if queue.letters.has_cleared_unsealed(claim.offset):
+            return LetterFate.CLEARED_BEFORE
+        # The group counts letters that it can't recognise. A person may vouch for one, as a reset would.
+        return None if self._is_chosen else LetterFate.UNSEALED
 
     def _clear(self, offset: int, number: int | None) -> LetterFate:
         queue, core = self._queue, self._queue.core
@@ -94,6 +96,8 @@ class _Review:
             core.revive(offset)
         core.dead_count -= 1
         queue.letters.cleared_count += 1
+        if number is None:
+            queue.letters.note_cleared_unsealed(offset, is_last=not queue.unsealed_count)
         queue.changed()
         return LetterFate.CLEARED
 

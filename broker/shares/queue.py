@@ -381,6 +381,11 @@ class Queue:
     def _dying_count(self) -> int:
         return self.core.counts[REJECTED] + self.core.counts[EXHAUSTED]
 
+    @property
+    def unsealed_count(self) -> int:
+        """The letters that wait, but are older than metadata version 5 or come from a backup without their key."""
+        return max(0, self.core.dead_count - self.letters.waiting_count)
+
     def _copy_dead_letters(self) -> None:
         if self._copying is None and self.is_open and self._dying_count:
             self._copying = self._context.tasks.start(self._copy_all(), "dead letters")

@@ -19,7 +19,7 @@ from api.http.routing.paths import check_cluster
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
-from metadata.access.acls import ResourceType
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.requests import AlterAclsRequest
 from metadata.versions import check_version
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from archive.checkpoints import Checkpoint
+    from archive.group_offsets import GroupOffset
 
 
 async def get_cluster_state(request: web.Request) -> web.Response:
@@ -40,11 +41,24 @@ async def get_topics_state(request: web.Request) -> web.Response:
     topics = await keep(lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), state.topics)
     names = {topic.name for topic in topics}
     groups = await collect(
-        (group_id, tuple(one for one in offsets if one.topic in names))
+        (group_id, tuple(_without_secrets(group_id, entry) for entry in offsets if entry.topic in names))
         for group_id, offsets in state.groups.items()
         if rights.may_see(ResourceType.GROUP, group_id)
     )
     return _reply(replace(state, topics=tuple(topics), groups=dict(groups), settings={}, access=None, sections={}))
+
+
+def _without_secrets(group_id: str, entry: GroupOffset) -> GroupOffset:
+    """Leave out the key that seals a queue's dead letters, unless the client has the rights of a reset anyway.
+
+    With that key, a writer of the dead letters could make a job of any record (Q6).
+    """
+    if entry.queue is None or entry.queue.letters is None:
+        return entry
+    may = client_rights().may
+    if may(Operation.READ, ResourceType.GROUP, group_id) and may(Operation.READ, ResourceType.TOPIC, entry.topic):
+        return entry
+    return replace(entry, queue=replace(entry.queue, letters=None))
 
 
 async def _read_state(request: web.Request) -> Checkpoint:

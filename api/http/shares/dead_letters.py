@@ -56,7 +56,7 @@ _CURSOR: Final = re.compile(r"(\d{1,9})-(\d{1,18})-(\d{1,18})?", re.ASCII)
 _PROBLEMS: Final = {
     LetterFate.GONE: "its record is gone: retention, compaction or a lost replica has removed it",
     LetterFate.UNKNOWN: "the group does not know it: its topic or group was deleted, or a client wrote it",
-    LetterFate.UNSEALED: "it has no seal, as letters from before metadata version 5: choose it if you trust it",
+    LetterFate.UNSEALED: "it has no seal that the group can check: name it if you trust the writers of its topic",
     LetterFate.NO_SPACE: f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows",
     LetterFate.SCATTERED: "too many earlier letters were left out: try or discard those first",
 }

@@ -125,6 +125,8 @@ class ShareState(Message, frozen=True):
     cleared_count: Annotated[Int64, tag(13)] = 0
     """Dead letters that were tried again or discarded."""
     reasons: Annotated[list[StoredReason], tag(14)] = empty()
+    cleared_unsealed_offsets: Annotated[list[Int64], tag(15)] = empty()
+    """The jobs of the letters without a seal that were cleared last, while others of that kind wait."""
 
     @property
     def start_offset(self) -> int:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
+from archive.checkpoints import decode_checkpoint
 from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters
 from broker.shares.calls import OpenShare
@@ -213,9 +214,17 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
         state = leader_queue(queue).to_save().state
         assert (0, [], []) == (state.seal_key, state.waiting_letters, state.reasons)
     assert (0, dict.fromkeys((0, 1), "it has no seal"), 2) == outcome(await retry(queue))
-    for _ in range(2):
-        assert 1 == (await retry(queue, 1))["dead_count"]
-    assert [("b", 1)] == deliveries(await queue.acquire())
+    assert (1, {}, 1) == outcome(await retry(queue, 1))
+    again = await queue.acquire()
+    assert [("b", 1)] == deliveries(again)
+    await queue.acknowledge("accept", again)
+    await replace_leader(queue)
+    for discard in False, True:
+        assert (0, {}, 1) == outcome(await retry(queue, 1, discard=discard))
+    assert 1 == len(await reasons(queue))
+    assert (1, {}, 0) == outcome(await retry(queue, 0))
+    assert [("a", 1)] == deliveries(await queue.acquire())
+    assert [] == leader_queue(queue).to_save().state.cleared_unsealed_offsets
 
 
 async def test_a_dropped_job_is_in_health_also_at_a_new_leader(nodes):
@@ -252,3 +261,30 @@ async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read
         await set_acls(node, *reading)
         assert [None] == [letter["reason"] for letter in (await api("GET", path, headers=bob)).body["letters"]]
         assert 1 == (await api("POST", f"{path}:retry", json={}, headers=bob)).body["cleared_count"]
+
+
+async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_backup_loses_no_letter(tmp_path):
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        node = api.cluster.running_nodes[0]
+        everything = [allow("ANONYMOUS", Operation.ALL, kind, "*") for kind in KINDS]
+        await set_acls(node, *everything)
+        queue = await failed_queue(api, "a")
+
+        async def backed_up():
+            (entry,) = decode_checkpoint((await api("GET", f"{C}/topics/-/state")).body, place="the answer").groups[
+                queue.name
+            ]
+            return entry
+
+        assert (await backed_up()).queue.letters.seal_key
+        await set_acls(node, everything[1], allow("ANONYMOUS", Operation.DESCRIBE, ResourceType.GROUP, "*"))
+        entry = await backed_up()
+        assert (None, 1) == (entry.queue.letters, entry.queue.dead_count)
+        await set_acls(node, *everything)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+            assert 204 == (await api("DELETE", queue.path)).status
+        ((path, document),) = _queue_restores(queue.name, [(entry, 1)])
+        assert 204 == (await api("POST", path, json=document)).status
+        assert (0, {0: "it has no seal"}, 1) == outcome(await retry(queue, node=1))
+        assert (1, {}, 0) == outcome(await retry(queue, 0, node=1))
