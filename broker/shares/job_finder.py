@@ -18,8 +18,6 @@ from wire.record_batch import Buffer
 
 READS_MAX: Final = 8
 """How often one step reads from the disk, since it may find nothing but aborted records."""
-SPANS_MAX: Final = 2_000
-"""How many separate runs of offsets one step locks. Each costs as much as a whole run of new records."""
 NO_JOBS: Final = JobCount(0, 0)
 
 
@@ -64,7 +62,10 @@ class JobFinder:
         spans: list[Span] = []
         parts: dict[JobBatch, list[tuple[int, int]]] = {}
         while (
-            budget.records > 0 and self.log.read_count < reads_max and self.failure is None and len(spans) < SPANS_MAX
+            budget.records > 0
+            and self.log.read_count < reads_max
+            and self.failure is None
+            and len(spans) < budget.spans
         ):
             span = core.next_span()
             if span is None or span.first >= end_offset:
@@ -83,6 +84,7 @@ class JobFinder:
         if not spans:
             return None
         self.has_changed = True
+        budget.spans -= len(spans)
         return Acquired(lock, spans, [batch.part(taken, is_plain=budget.is_plain) for batch, taken in parts.items()])
 
     def _take(self, found: Found, budget: Budget, lock: Lock) -> int:

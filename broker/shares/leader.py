@@ -7,7 +7,7 @@ Kafka's protocol use queues directly; HTTP workers come by calls from the node t
 import asyncio
 from collections.abc import Collection, Iterable
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.groups.share.settings import Presets
@@ -37,7 +37,6 @@ from broker.shares.calls import (
 )
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
-from broker.shares.job_finder import SPANS_MAX, Acquired
 from broker.shares.job_log import KeptReads
 from broker.shares.letter_review import discard_all, review_letters
 from broker.shares.queue import Queue, in_turn
@@ -46,6 +45,9 @@ from broker.steps import Pace
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
 from metadata.delta import Delta
 from wire.errors import ErrorCode, RefusedError
+
+if TYPE_CHECKING:
+    from broker.shares.job_finder import Acquired
 
 SWEEP_S: Final = 2.0
 SWEEP_READS_MAX: Final = 4
@@ -151,9 +153,10 @@ class ShareLeader:
                 lock_ms = call.lock_ms or queue.settings.lock_ms
                 while budget.records > 0 and (acquired := queue.acquire(None, lock_ms, budget)):
                     taken.append((queue, acquired, queue.sequence))
-                    if len(acquired.spans) < SPANS_MAX:
+                    if budget.spans:
                         break
                     await asyncio.sleep(0)  # scattered retries are locked in steps, so that others are served
+                    budget.after_pause()
             if taken:
                 await taken[0][0].writer.wait_until_saved()
         except asyncio.CancelledError:

@@ -209,9 +209,14 @@ class SharePartition:
             at, index = run.end, index + 1
         return True
 
-    def settle(self, member_id: str, span: tuple[int, int], verdict: Verdict, now_ms: float) -> None:
-        """Apply a member's verdict to those of the offsets whose locks it has."""
-        held = [run for run in self._cut(*span) if run.lock is not None and run.lock.member_id == member_id]
+    def settle(self, member_id: str, spans: list[tuple[int, int]], verdict: Verdict, now_ms: float) -> None:
+        """Apply a member's verdict to those of the offsets whose locks it has. The spans must not overlap."""
+        held = [
+            run
+            for first, end in spans
+            for run in self._cut(first, end)
+            if run.lock is not None and run.lock.member_id == member_id
+        ]
         self._settle(held, verdict, now_ms, None)
 
     def settle_by_lock(

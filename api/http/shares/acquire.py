@@ -32,6 +32,7 @@ from api.http.shares.enlistment import enlist
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, AcquiredJobs, AcquireJobs, AwaitJobs, GiveBackJobs, WorkerName
+from broker.steps import Pace
 from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.group_configs import TIME_MS_MIN, WAIT_MS_MAX
@@ -96,21 +97,17 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
     acquisition = _Acquisition(request, wanted)
     try:
         await acquisition.run()
+        jobs, records, pace = acquisition.jobs, [], Pace()
+        request_bytes().set_answer(sum(len(one.batches) for one in jobs))
+        names = {topic.topic_id: topic.name for topic in acquisition.topics}
+        for locked in jobs:
+            await pace.pause_if_due()
+            records += acquired_records(acquisition.group_id, names[locked.partition.topic_id], locked, form)
+        if name == "schema":
+            await decode_fetched(context.node.schemas, records)
     except BaseException:
         acquisition.give_back()
         raise
-    jobs, group_id = acquisition.jobs, acquisition.group_id
-    request_bytes().set_answer(sum(len(one.batches) for one in jobs))
-    names = {topic.topic_id: topic.name for topic in acquisition.topics}
-    records = [
-        record for one in jobs for record in acquired_records(group_id, names[one.partition.topic_id], one, form)
-    ]
-    if name == "schema":
-        try:
-            await decode_fetched(context.node.schemas, records)
-        except BaseException:
-            acquisition.give_back()
-            raise
     lock_ms = min((one.lock_ms for one in jobs), default=None)
     return json_reply(AcquiredRecords(records, lock_ms, acquisition.last_delivery_waits))
 

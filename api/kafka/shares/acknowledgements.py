@@ -107,16 +107,18 @@ def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) ->
     if not queue.is_open:
         raise RefusedError(ErrorCode.INVALID_RECORD_STATE, "the locks of members have ended with the former leader")
     now_ms, core = queue.end_due_locks(), queue.core
+    spans_by_kind: dict[int, list[tuple[int, int]]] = {}  # one call for each kind, however scattered its offsets are
     for first, end, kind in spans:
-        if kind == Verdict.RENEW and not queue.settings.may_renew:
-            raise RefusedError(ErrorCode.INVALID_RECORD_STATE, f"the group has {SHARE_RENEW}=false")
         if kind != GAP and not core.is_held_by(member_id, first, end):
             reason = f"the member does not hold the locks of offsets {first} to {end - 1}: they may have expired"
             raise RefusedError(ErrorCode.INVALID_RECORD_STATE, reason)
-    for first, end, kind in spans:
-        if kind == Verdict.RENEW:  # the answer names the duration that the group has now
-            core.set_lock_duration(member_id, (first, end), queue.settings.lock_ms)
-        core.settle(member_id, (first, end), Verdict(kind or Verdict.REJECT), now_ms)
+        spans_by_kind.setdefault(kind, []).append((first, end))
+    for span in spans_by_kind.get(Verdict.RENEW, ()):
+        if not queue.settings.may_renew:
+            raise RefusedError(ErrorCode.INVALID_RECORD_STATE, f"the group has {SHARE_RENEW}=false")
+        core.set_lock_duration(member_id, span, queue.settings.lock_ms)  # the answer names the group's duration
+    for kind, own_spans in spans_by_kind.items():
+        core.settle(member_id, own_spans, Verdict(kind or Verdict.REJECT), now_ms)
     return Stored(queue, queue.changed())
 
 

@@ -7,8 +7,7 @@ import pytest
 import pytest_asyncio
 
 from broker.replication.replica import ACKS_ALL
-from broker.shares import job_finder
-from broker.shares import leader as share_leader
+from broker.shares import budget
 from broker.shares.context import ShareContext
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
@@ -115,8 +114,7 @@ async def test_q2_a_count_of_offsets_that_no_leader_has_seen_says_that_it_is_a_b
 
 
 async def test_scattered_retries_are_locked_in_steps_and_come_in_one_answer(nodes, monkeypatch):
-    for module in job_finder, share_leader:
-        monkeypatch.setattr(module, "SPANS_MAX", 2)
+    monkeypatch.setattr(budget, "SPANS_MAX", 2)
     queue = await HttpQueue(nodes).create(*"a-b-c-d-e")
     jobs = await queue.acquire(timeout=30_000)
     await queue.acknowledge("accept", jobs[1::2])

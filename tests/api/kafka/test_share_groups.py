@@ -366,3 +366,22 @@ async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
         (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
         turns += [part.partition_index for part in topic.partitions if part.acquired_records]
     assert [6, 6, 6, 7, 7, 7] == sorted(turns)
+
+
+async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetch_together(node, monkeypatch):
+    queue = await HttpQueue(node).create(*"a-b-c", partitions=2, share_retry_delays_ms="")
+    await queue.produce(*"a-b-c", partition=1)
+    jobs = await queue.acquire(timeout=30_000)
+    await queue.acknowledge("accept", [job for job in jobs if job["offset"] % 2])
+    await queue.acknowledge("release", [job for job in jobs if not job["offset"] % 2])
+    member = await join(queue, count=2)
+    monkeypatch.setattr("broker.shares.budget.SPANS_MAX", 4)
+    named = [AcknowledgeTopic(queue.topic.topic_id, [AcknowledgePartition(index, []) for index in (0, 1)])]
+    counts = []
+    for epoch in 0, 1:
+        request = ShareFetchRequest(
+            group_id=queue.name, member_id=member.name, share_session_epoch=epoch, max_records=100, topics=named
+        )
+        (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
+        counts.append(sum(len(partition.acquired_records) for partition in topic.partitions))
+    assert [4, 2] == counts

@@ -93,7 +93,7 @@ class Walk:
         is_held = set(counted) <= set(self.held_by(member_id))
         assert is_held == self.core.is_held_by(member_id, first, end)
         if is_held:
-            self.core.settle(member_id, (first, end), verdict, self.now_ms)
+            self.core.settle(member_id, [(first, end)], verdict, self.now_ms)
             for offset in counted:
                 self.judge(offset, verdict)
 
@@ -205,7 +205,7 @@ def test_a_million_finished_records_leave_a_hundred_bytes():
     while core.next_offset < 1_000_000:
         first = core.next_offset
         core.acquire(first, first + 1000, core.new_lock("a", 1))
-        core.settle("a", (first, first + 1000), Verdict.ACCEPT, 0)
+        core.settle("a", [(first, first + 1000)], Verdict.ACCEPT, 0)
     assert len(encode_versioned(core.stored(0, sequence=1, log_epoch=0), 0)) < 120
 
 
