@@ -78,6 +78,8 @@ class Repairs:
             copies = await self._upload_again(led, files, entry, stored) if entry in lost else [entry]
             mended += copies or [entry]
             gone += [] if copies else [entry]
+            if not copies and entry.name == stored.manifest:
+                break  # no manifest can be written before a trim, so every check would only leave more unused objects
         _check_unchanged(led, stored)
         if gone:
             is_listed = gone[0].name != stored.manifest

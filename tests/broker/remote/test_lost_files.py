@@ -171,9 +171,12 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
     assert 10 <= site.replica().log.log_start_offset <= COUNT - 10
     for path in (objects_in(folder)[lost], *folder.rglob("*.manifest"), *folder.rglob("*.page")):
         path.unlink()
+    intact = set(objects_in(folder))
     forget_caches(site)
     await site.checkpoint()
     if lost == 0:
+        await until(lambda: "are on no disk" in site.reasons())
+        assert set(objects_in(folder)) <= intact, "no manifest can name new objects yet, so each check would add more"
         await run_advice(site, kraft)
     await free(site)
     assert [record for record in written[2] if lost or record["offset"] >= 10] == (await site.read())[2]
