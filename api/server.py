@@ -348,8 +348,9 @@ class _Process:
             code=self._announcement.compiled_state,
         )
         if self._announcement.ready_line is not None:
-            sys.stdout.write(f"{self._announcement.ready_line}\n")
-            sys.stdout.flush()
+            # Past Python's buffer, where a line that has failed would fail again at the exit, and change its code.
+            with contextlib.suppress(OSError):  # a reader that has left, or a full disk, must not stop the node
+                os.write(sys.stdout.fileno(), f"{self._announcement.ready_line}\n".encode())
 
     def _on_unhandled_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Handle exceptions that no task caught: a broken invariant stops the node, others are logged."""

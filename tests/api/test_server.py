@@ -49,11 +49,13 @@ class NodeProcess:
         )
         return [word for setting in (*own, *settings) for word in ("--set", setting)]
 
-    def start(self, *options: str, settings: tuple[str, ...] = ()) -> "NodeProcess":
+    def start(self, *options: str, settings: tuple[str, ...] = (), stdout: int | None = None) -> "NodeProcess":
         command = [sys.executable, "-P", "-m", "kraft_bundle.server", *options, *self.arguments(*settings)]
         log = self._cleanup.enter_context((self.directory.parent / "log").open("a+"))
         environment = {**os.environ, "PYTHONPATH": str(REPOSITORY / "scripts" / "bundle")}
-        self.process = subprocess.Popen(command, stderr=log, text=True, env=environment, cwd=self.directory.parent)
+        self.process = subprocess.Popen(
+            command, stdout=stdout, stderr=log, text=True, env=environment, cwd=self.directory.parent
+        )
         return self
 
     def refused(self, *options: str, settings: tuple[str, ...] = ()) -> tuple[int, str]:
@@ -128,6 +130,15 @@ def test_sigterm_ends_in_good_order_with_exit_code_0(node: NodeProcess) -> None:
     events = [json.loads(line)["event"] for line in log if line.startswith("{")]
     assert "stopped" == events[-1]
     assert (node.directory / "data" / ".kraft_cleanshutdown").exists()
+
+
+def test_a_ready_line_that_nobody_reads_stops_no_node(node: NodeProcess) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    node.start("--format-directory", "--ready-line", "started", stdout=writer)
+    os.close(writer)
+    assert 201 == node.ready().ask("POST", TOPICS, {"topic_name": "pay"})[0]
+    assert 0 == node.stop()
 
 
 def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProcess) -> None:
