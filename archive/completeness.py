@@ -54,14 +54,14 @@ def may_lack_results(checkpoint: Checkpoint) -> bool:
 
 
 def hold_groups_back(checkpoint: Checkpoint, previous: Checkpoint | None) -> Checkpoint:
-    """Replace the groups' offsets by those of the previous checkpoint, whose results this one has (R5).
+    """Replace the groups' offsets by those of the previous checkpoint, if this one has their results (R5).
 
     Kraft does not know which group wrote the missing records, so this concerns all groups. An offset that `previous`
     does not have becomes the partition's start: without any offset, a consumer would usually begin at the end.
     """
     topics = {topic.name: topic for topic in checkpoint.topics}
     earlier: dict[tuple[str, str, int], GroupOffset] = {}
-    if previous is not None:
+    if previous is not None and _has_records_of(checkpoint, previous):
         same = {
             topic.name
             for topic in previous.topics
@@ -109,6 +109,16 @@ def _passing_gaps(checkpoint: Checkpoint) -> dict[tuple[UUID, int], tuple[Gap, i
         for gap in gaps_of(topic)
         if gap.cause in _PASSING_CAUSES
     }
+
+
+def _has_records_of(checkpoint: Checkpoint, previous: Checkpoint) -> bool:
+    """False if a copy had to begin again, as after a lost file, and a gap has kept it from its former end."""
+    former_ends = {
+        (topic.topic_id, index): copy.end_offset
+        for topic in previous.topics
+        for index, copy in enumerate(topic.partitions)
+    }
+    return all(former_ends.get(key, 0) <= end_offset for key, (_, end_offset) in _passing_gaps(checkpoint).items())
 
 
 def _has_filled_gaps(checkpoint: Checkpoint, previous: Checkpoint) -> bool:

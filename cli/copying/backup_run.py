@@ -44,8 +44,6 @@ from wire.identifiers import uuid_to_text
 
 WRITER: Final = Writer(UUID(int=0), secrets.randbits)
 UNFINISHED: Final = "unfinished"
-CHECKPOINTS_SEARCHED: Final = 10
-"""How far back a backup looks for a topic's last copy; backups of different topics may alternate."""
 
 
 class BackupResult(NamedTuple):
@@ -168,15 +166,17 @@ async def earlier_copies(store: Store, numbers: list[int], state: Checkpoint) ->
         unfinished = decode_checkpoint(await store.read(UNFINISHED), place=f"{UNFINISHED} in {store.url}")
         if unfinished.number == state.number:
             take(unfinished)
-    for number in numbers[::-1][:CHECKPOINTS_SEARCHED]:
+    for number in reversed(numbers):
         try:
-            take(await read_checkpoint(store, number))
+            take(checkpoint := await read_checkpoint(store, number))
         except MissingFileError:
             continue  # the `--keep` of another backup has just deleted it
         except DamagedFileError as error:
             if number == numbers[-1]:  # only it says whose store this is
                 raise Failure(f"{error}; move that file away, or back up to another URL") from None
-        if len(copies) == len(wanted):
+            continue
+        # Backups of other topics may lie in between. A topic that a backup of the same topics lacks is newer than it.
+        if len(copies) == len(wanted) or covers(checkpoint, state.pattern):
             break
     return copies, bases - {state.number}
 

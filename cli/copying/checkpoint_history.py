@@ -113,9 +113,23 @@ async def passed_over_lines(
 
     Topics are compared by id: a producer may have created a deleted topic again, without its records.
     """
+    lines, failures = [], []
+    try:
+        async for line in _passed_over(store, chosen, pattern, prefix):
+            lines.append(line)  # noqa: PERF401 - the lines before a failure count
+    except StoreError as error:  # this is only advice, and the restore itself needs no earlier checkpoint
+        failures.append(f"Earlier checkpoints may have further topics: {error}.")
+    if len(lines) > NAMED_MAX:
+        more = count(len(lines) - NAMED_MAX, "more such topic")
+        lines[NAMED_MAX:] = [f"Earlier checkpoints have {more}: `kraft restore {shlex.quote(store.url)} --list`."]
+    return lines + failures
+
+
+async def _passed_over(
+    store: Store, chosen: Checkpoint, pattern: re.Pattern[str] | None, prefix: str
+) -> AsyncIterator[str]:
     known_ids, chosen_names = {topic.topic_id for topic in chosen.topics}, {topic.name for topic in chosen.topics}
     earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < chosen.number]
-    lines = []
     async for number, checkpoint in read_checkpoints(store, earlier):
         for topic in () if isinstance(checkpoint, StoreError) else select_topics(checkpoint, pattern).topics:
             if topic.topic_id in known_ids or is_half_restored(topic) or not topic.has_records:
@@ -128,11 +142,7 @@ async def passed_over_lines(
                 what = f"an earlier topic named {topic.name} ({size(topic_size(topic))}), which was deleted"
             elif prefix:
                 words.append(f"--prefix={prefix}")
-            lines.append(f"Checkpoint {number} has {what}: `{shlex.join(words)}` restores it.")
-    if len(lines) > NAMED_MAX:
-        more = count(len(lines) - NAMED_MAX, "more such topic")
-        lines[NAMED_MAX:] = [f"Earlier checkpoints have {more}: `kraft restore {shlex.quote(store.url)} --list`."]
-    return lines
+            yield f"Checkpoint {number} has {what}: `{shlex.join(words)}` restores it."
 
 
 def exact_pattern(topic_name: str) -> str:

@@ -2,15 +2,17 @@
 
 import asyncio
 import json
+import os
 import re
 import shlex
+import stat
 import uuid
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, Gap, GapCause, PartitionCopy, TopicCopy, encode_checkpoint
+from archive.checkpoints import Checkpoint, Gap, GapCause, PartitionCopy, TopicCopy, checkpoint_key, encode_checkpoint
 from archive.completeness import hold_groups_back, lack_lines, with_gaps
 from archive.frames import decode_frame
 from archive.group_offsets import GroupOffset, QueueCopy
@@ -83,6 +85,7 @@ def checkpoint_with(offset, *, start=0, end=0, wanted=None, queue=None, topic_id
         (checkpoint_with(20), 9),  # moved back since
         (checkpoint_with(1), 3),  # retention has passed it
         (checkpoint_with(5, topic_id=uuid.UUID(int=2)), 3),
+        (checkpoint_with(5, end=10), 3),  # its last result is no longer in the copy
         (None, 3),
     ],
 )
@@ -166,3 +169,25 @@ async def test_a_restore_names_topics_that_only_earlier_checkpoints_have_and_its
         line.split("yes")[1].strip() for line in (await kraft(None, "restore", folder, "--list")).out.splitlines()[1:]
     ]
     assert ["-", r"only orders\.eu", "gone: orders.all, orders.us, other; new: orders.all"] == notes
+
+
+async def test_an_earlier_checkpoint_that_cannot_be_read_stops_no_restore(kraft, source, folder):
+    await source.create("t")
+    await source.fill(3)
+    for _ in range(2):
+        await kraft(source, "backup", folder)
+    first = folder / checkpoint_key(1)
+    first.unlink()
+    os.mknod(first, stat.S_IFSOCK)  # not even root can read that
+    assert checkpoint_key(1) in (await kraft(source, "restore", folder, "--prefix", "x")).err
+    assert await source.read() == await source.read("xt")
+
+
+async def test_a_backup_continues_its_copies_after_many_backups_of_other_topics(kraft, source, folder):
+    for name in ("t", "other"):
+        await source.create(name)
+    await source.fill(3)
+    await kraft(source, "backup", folder)
+    for _ in range(10):
+        await kraft(source, "backup", folder, "--topics", "other")
+    assert 0 == json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["new_bytes"]
