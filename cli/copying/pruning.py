@@ -7,6 +7,7 @@ do meanwhile. It needs no lock, which a killed command would leave behind:
 - Only files that were listed before the new checkpoint was written are deleted. A backup that had begun by then can't
   write its checkpoint any more, and the files of a later backup are not in the list.
 - A later backup may continue the copies of an old checkpoint; `backup_run.publish` explains why that is noticed.
+- No file is deleted unless every checkpoint of the last listing could still be read.
 """
 
 from collections import defaultdict
@@ -147,10 +148,15 @@ class Pruning:
     async def _without_needed(self, keys: set[str]) -> set[str]:
         """Those of the keys that a backup wrote, and that none of the checkpoints which exist now needs."""
         copies: Copies = defaultdict(set)
-        async for _, checkpoint in read_checkpoints(self._store, await checkpoint_numbers(self._store)):
+        numbers, read_count = await checkpoint_numbers(self._store), 0
+        async for _, checkpoint in read_checkpoints(self._store, numbers):
             if isinstance(checkpoint, StoreError):
                 raise _unreadable(checkpoint)
             _note_copies(checkpoint, copies)
+            read_count += 1
+        if read_count < len(numbers):
+            # A checkpoint that is newer than the listing may have replaced the missing one, and use its files (R7).
+            raise StoreError("another backup has just deleted a checkpoint, so the files are left to the next run")
         keys = keys - {partition_prefix(*key) + name for key, named in copies.items() for name, _ in named}
         parsed = {text: file for text in keys if (file := parse_key(text)) and file.writer_id == WRITER.writer_id}
         unneeded = set(parsed)

@@ -15,6 +15,7 @@ from archive.folder_store import FolderStore
 from archive.opening import open_store
 from archive.store import StoreError
 from archive.store_url import parse_store_url
+from cli.copying import pruning
 from cli.copying.checkpoint_texts import time_text
 from cli.copying.topic_restore import TopicRestore
 from cli.main import run
@@ -215,6 +216,34 @@ async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_che
                 paused(monkeypatch, FolderStore, "create", source, "backup", folder)
             )
     assert (0, 0, [2, 3]) == (first.result(), second.result(), numbers_in(folder))
+    await check_all(kraft, folder)
+
+
+async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_since(
+    kraft, source, folder, monkeypatch
+):
+    for name in ("t", "other"):
+        await source.create(name)
+    await source.fill(5)
+    await kraft(source, "backup", folder)
+    read = pruning.read_checkpoints
+
+    class Listing:
+        @staticmethod
+        async def has_ended():
+            pass
+
+    async def read_later(store, numbers):
+        if [1, 2] == numbers:  # the listing by which the first command decides about files
+            await Listing.has_ended()
+        async for outcome in read(store, numbers):
+            yield outcome
+
+    monkeypatch.setattr(pruning, "read_checkpoints", read_later)
+    some_topics = "backup", folder, "--topics", "other", "--keep", 1
+    async with paused(monkeypatch, Listing, "has_ended", source, *some_topics) as first:
+        await kraft(source, "backup", folder, "--keep", 1)
+    assert (0, [3]) == (first.result(), numbers_in(folder))
     await check_all(kraft, folder)
 
 
