@@ -83,5 +83,12 @@ class RegistryCopier:
         copy = await self._target.call(lambda client: importable_copy(client, foreign))
         await self._target.call(lambda client: import_copy(client, copy))
         self._troubles.notice_once(f"This cluster has the registry's {count(len(copy.schemas), 'schema')}.")
-        for line in (*left_out_lines(foreign), *setting_lines(foreign)):
+        for line in setting_lines(foreign):
             self._troubles.notice_once(printable(f"--schemas: {line}"))
+        for line in left_out_lines(foreign):
+            self._troubles.warn_once(printable(f"--schemas: {line}"))
+        if foreign.left_out:
+            raise Failure(
+                f"{count(len(foreign.left_out), 'version')} cannot be imported, so the records that name them cannot "
+                "be decoded here. All others are copied; to promote without these versions, leave out --schemas"
+            )

@@ -5,6 +5,8 @@ import json
 import signal
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from msgspec import structs
 
 from cli.mirroring import fetcher, promotion, source_connection
@@ -287,6 +289,27 @@ async def test_schemas_are_followed_with_their_ids_and_a_conflict_keeps_a_topic_
     assert await register(source, "t-value", "c") == await register(target, "own", "d")
     assert "kraft: the schemas: " in (await promote("t", *registry, code=1)).err
     await target.http("POST", "/topics/t/records", json=RECORD, status=409)
+
+
+async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_promotion(
+    mirror, promote, source, target
+):
+    answers = {"/subjects": ["good", ":.test:other"]}
+    for schema_id, subject in enumerate(answers["/subjects"], 1):
+        answers[f"/subjects/{subject}/versions"] = [1]
+        answers[f"/subjects/{subject}/versions/1"] = {"id": schema_id, "schema": '"string"'}
+
+    async def answer(request):
+        missing = {"error_code": 40401, "message": "not found"}
+        return web.json_response(answers.get(request.path, missing), status=200 if request.path in answers else 404)
+
+    await source.create("t")
+    async with RawTestServer(answer) as server:
+        registry = "--schemas", f"http://127.0.0.1:{server.port}"
+        assert "Version 1 of :.test:other is left out" in (await mirror("-q", *registry, code=1)).err
+        assert [("good", 1, 1, '"string"')] == await schemas_of(target)
+        assert "leave out --schemas" in (await promote("t", *registry, code=1)).err
+    await promote("t")
 
 
 async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
