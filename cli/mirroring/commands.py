@@ -239,7 +239,7 @@ def promote(
         registry=_registry(registry_url, config),
         timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
     )
-    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), choices))
+    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), choices, group_pattern))
     if current().is_machine_readable:
         print_rows(current(), (), rows)
         return
@@ -249,13 +249,17 @@ def promote(
 
 
 async def _promote(
-    source: Source | None, target: Target, names: Sequence[str], choices: MirrorChoices
+    source: Source | None,
+    target: Target,
+    names: Sequence[str],
+    choices: MirrorChoices,
+    group_pattern: re.Pattern[str] | None,
 ) -> list[dict[str, Any]]:
     rows = await promotion.find_topics(target, names)
     mirrors = {name: row for name, row in rows.items() if "mirror_source" in row}
     if source is not None:
         async with _running(source, target, replace(choices, is_topic_selected=mirrors.__contains__)) as run:
-            await run.supervise(promotion.catch_up(run, rows, timeout_s=choices.timeout_s))
+            await run.supervise(promotion.catch_up(run, rows, timeout_s=choices.timeout_s, group_pattern=group_pattern))
     await asyncio.gather(*(promotion.open_topic(target, row) for row in mirrors.values()))
     return [{"topic_name": name, "was_mirror": name in mirrors} for name in names]
 

@@ -55,8 +55,13 @@ async def find_topics(target: Target, names: Sequence[str]) -> dict[str, Row]:
     return rows
 
 
-async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float) -> None:
-    """Return when these topics are complete, with their groups' offsets; raises Failure."""
+async def catch_up(
+    run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float, group_pattern: re.Pattern[str] | None
+) -> None:
+    """Return when these topics are complete, with their groups' offsets; raises Failure.
+
+    `group_pattern` is the user's --groups, for the advice about groups that can't be copied.
+    """
     _check_sources(run, rows)
     first = await _read_ends(run.source, list(rows), timeout_s)
     await _check_writable(run.target, [name for name, row in rows.items() if "mirror_source" not in row], first)
@@ -68,7 +73,8 @@ async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float)
     await run.copy_once()
     run.troubles.show(is_last=True)
     if run.troubles.shown:
-        raise Failure(f"the copy is not complete: {NOT_PROMOTED}{_advice_on_groups(run.groups.failed_groups)}")
+        advice = _advice_on_groups(run.groups.failed_groups, group_pattern)
+        raise Failure(f"the copy is not complete: {NOT_PROMOTED}{advice}")
     _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
     for key, ends in first.items():
         if key[0] in run.topics.mirrored and (
@@ -82,12 +88,14 @@ async def catch_up(run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float)
         )
 
 
-def _advice_on_groups(group_ids: Sequence[str]) -> str:
-    """How to promote without these groups, which can't be copied."""
+def _advice_on_groups(group_ids: Sequence[str], given: re.Pattern[str] | None) -> str:
+    """How to promote without these groups, which can't be copied, and still without those that `given` leaves out."""
     if not group_ids:
         return ""
-    pattern = f"(?s)(?!({'|'.join(map(re.escape, group_ids))})$).*"
-    is_shown = len(pattern) <= PATTERN_SHOWN_MAX and pattern.isprintable()
+    selected = "(?s:.*)" if given is None else f"(?:{given.pattern})"
+    pattern = f"(?!(?:{'|'.join(map(re.escape, group_ids))})$){selected}"
+    has_flags = given is not None and given.flags != re.UNICODE  # such as (?i), which must stand at the start
+    is_shown = len(pattern) <= PATTERN_SHOWN_MAX and pattern.isprintable() and not has_flags
     option = f"--groups {shlex.quote(pattern)}" if is_shown else "a pattern in --groups that does not match them"
     return f"; to leave out the groups that can't be copied, give {option}"
 

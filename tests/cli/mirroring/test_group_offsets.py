@@ -121,19 +121,21 @@ async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offs
     assert "in t-1, t-2. Here it begins by share.auto.offset.reset" in (await mirror("-q")).err
 
 
+@pytest.mark.parametrize("option", [(), ("--groups", "a.b|none")])
 async def test_a_group_that_cannot_be_copied_is_named_with_the_option_that_leaves_it_out(
-    mirror, promote, source, target
+    mirror, promote, source, target, option
 ):
     await source.create("t")
     await target.create("other")
-    for name in ("a.b", "a-b"):
+    for name in ("a.b", "a-b", "unwanted"):
         await source.commit(name, 0)
     await target.http("POST", "/share-groups/a.b/offsets:reset", json={"topics": ["other"], "offset": 0})
     await mirror("--groups", "none")
-    said = (await promote("t", code=1)).err
+    said = (await promote("t", *option, code=1)).err
     assert "kraft: group a.b: " in said
     await promote("t", *shlex.split(said.rpartition("copied, give ")[2]))
     assert 0 == target.node.groups.group("a-b").offsets.get(T0).offset
+    assert bool(option) == (target.node.groups.group("unwanted") is None)
 
 
 def set_mirror(group, *, is_mirror, metadata_version=5):
