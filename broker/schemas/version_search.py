@@ -56,6 +56,8 @@ class VersionSearch:
         self._worker = worker
         self._normal_digests: dict[bytes, bytes] = {}
         """By fingerprint."""
+        self._claimed: set[bytes] = set()
+        """The fingerprints of the stored schemas whose normal forms some search is waiting for."""
 
     async def find(
         self,
@@ -75,8 +77,7 @@ class VersionSearch:
                 return version
         if not (candidates := self._candidates(subject, schema.source, deleted=deleted)):
             return None
-        for _, stored in candidates:
-            await self._normal_digest(stored.source, stored.fingerprint)
+        await self._normalise_all([stored for _, stored in candidates])
         digest = await self._normal_digest(schema.source, schema.fingerprint)
         sent = SchemaMetadata() if has_empty_metadata else schema.source.metadata
         # The subject may have changed while the worker ran, so its versions are listed again.
@@ -102,6 +103,23 @@ class VersionSearch:
             and stored.source.schema_type == source.schema_type
             and (takes_any_references or _used_references(stored.source) == references)
         ]
+
+    async def _normalise_all(self, schemas: Sequence[StoredSchema]) -> None:
+        """Make sure that the normal form of each schema is known.
+
+        Many clients search one subject at once when an application starts. They share the schemas between them, or
+        each of them would have all parsed. No search waits for another one, whose user may have a long queue or have
+        left: at the end it has the forms computed that are still missing.
+        """
+        for stored in schemas:
+            if stored.fingerprint not in self._claimed:
+                self._claimed.add(stored.fingerprint)
+                try:
+                    await self._normal_digest(stored.source, stored.fingerprint)
+                finally:
+                    self._claimed.remove(stored.fingerprint)
+        for stored in schemas:
+            await self._normal_digest(stored.source, stored.fingerprint)
 
     async def _normal_digest(self, source: SchemaSource, fingerprint: bytes) -> bytes:
         if (digest := self._normal_digests.get(fingerprint)) is not None:

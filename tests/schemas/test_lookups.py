@@ -1,5 +1,6 @@
 """A client finds a version again in its own spelling, and without the version's metadata."""
 
+import asyncio
 import base64
 import json
 import re
@@ -10,7 +11,9 @@ import grpc_tools
 import pytest
 from google.type import date_pb2
 
+from broker.schemas.jobs import Normalise
 from broker.schemas.worker import ParsedSchemas
+from broker.schemas.worker_process import WorkerProcess
 from metadata.image import LATEST_METADATA_VERSION
 from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from tests.clients.installation import MissingError, java_printers
@@ -86,6 +89,21 @@ async def test_a_print_finds_the_version_and_registers_no_other(api, name):
     assert schema_id == await api.register(name, json.loads(printed))
     await api.ok("DELETE", f"/subjects/{name}/versions/1")
     assert [40403, 1] == [await look_up(api, name, printed, query=query) for query in ("", "?deleted=true")]
+
+
+@on_shared_nodes
+async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, name, monkeypatch):
+    versions_count = clients_count = 20
+    for number in range(versions_count):
+        await api.register(name, json.loads(with_field("int", doc=f"{name} {number}")))
+    # As after a change of the coordinator, which has no normal forms yet.
+    [node] = (node for node in api.cluster.running_nodes if node.broker_id == api.coordinator_id)
+    node.coordinators.schema_host.shard_at(0).coordinator._search._normal_digests.clear()
+    jobs, exchange = [], WorkerProcess._exchange
+    monkeypatch.setattr(WorkerProcess, "_exchange", lambda worker, job: jobs.append(job) or exchange(worker, job))
+    printed = with_field("int", doc=f"{name} 0", aliases=[], order="ascending")
+    assert {1} == set(await asyncio.gather(*(look_up(api, name, printed) for _ in range(clients_count))))
+    assert sum(isinstance(job, Normalise) for job in jobs) <= versions_count + 3 * clients_count
 
 
 @on_shared_nodes
