@@ -73,7 +73,8 @@ class RegistryCoordinator:
         self._worker = worker
         self._search = VersionSearch(log.registry, worker)
         self._now_ms = now_ms
-        self._turns = Turns()
+        # A change also waits for the disks and for other users' jobs, so a long turn is not the fault of its user.
+        self._turns = Turns(limits_costly=False)
         self._exports: dict[str, list[Entry]] = {}
 
     async def answer(self, call: BrokerCall[Answer]) -> Answer:

@@ -84,15 +84,13 @@ class _User:
     def is_costly(self) -> bool:
         return sum(turn_s > COSTLY_S for turn_s in self.last_turns_s) >= 2
 
-    @property
-    def waiting_max(self) -> int:
-        return COSTLY_WAITING_MAX if self.is_costly else WAITING_MAX
-
 
 class Turns:
     """A lock that is fair between users. Call its methods on the node's loop."""
 
-    def __init__(self, now_s: Callable[[], float] | None = None) -> None:
+    def __init__(self, now_s: Callable[[], float] | None = None, *, limits_costly: bool = True) -> None:
+        """`limits_costly`: whether a user with long turns gets a short queue."""
+        self._limits_costly = limits_costly
         self._now_s = now_s or (lambda: asyncio.get_running_loop().time())
         self._users: dict[str, _User] = {}
         """Those who have asked within `REMEMBERED_S`, in the order of their last requests."""
@@ -166,12 +164,13 @@ class Turns:
 
     def _shorten_queue(self, user: _User) -> None:
         """Refuse the newest jobs of a user who has too many. These would only wait until their requests time out."""
-        if len(user.waiting) > user.waiting_max:
+        is_costly = self._limits_costly and user.is_costly
+        waiting_max, jobs = (COSTLY_WAITING_MAX, "costly jobs") if is_costly else (WAITING_MAX, "jobs")
+        if len(user.waiting) > waiting_max:
             user.waiting = deque(filter(_still_waits, user.waiting))
-        while len(user.waiting) > user.waiting_max:
-            jobs = "costly jobs" if user.is_costly else "jobs"
+        while len(user.waiting) > waiting_max:
             reason = (
-                f"{user.waiting_max:,} {jobs} with schemas wait already for this user or address: "
+                f"{waiting_max:,} {jobs} with schemas wait already for this user or address: "
                 "send fewer requests at once, and try again"
             )
             user.waiting.pop().outcome.set_result(RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, reason))

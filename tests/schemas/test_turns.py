@@ -114,3 +114,9 @@ async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work
     await staying
     await api.register(name, ORDER)
     assert [1] == await api.ok("GET", f"/subjects/{name}/versions")
+
+
+async def test_slow_changes_do_not_shorten_the_queue_of_their_user(api, name, monkeypatch):
+    monkeypatch.setattr(turns, "COSTLY_S", 0.0)  # as with a slow disk, on which each commit takes long
+    changes = (api("PUT", f"/config/{name}-{number}", json={"compatibility": "FULL"}) for number in range(30))
+    assert {200} == {answer.status for answer in await asyncio.gather(*changes)}
