@@ -161,8 +161,8 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     offset.
 
     A share group shows its jobs: LAG are the unfinished ones, DEAD the dead letters that wait for kraft group retry,
-    DROPPED those that it gave up without a copy, EXPIRED those that retention deleted first. OLDEST is the age of the
-    first unfinished one.
+    DROPPED those that it gave up without a copy, EXPIRED those that retention, a trim or compaction removed first.
+    OLDEST is the age of the first unfinished one.
     """
     if members and state:
         raise click.UsageError("--members and --state exclude each other.")

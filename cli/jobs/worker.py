@@ -146,7 +146,13 @@ class Worker:
             settings = self._client.request("GET", self._path, retry=False).document()["settings"]
         except Failure:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
-        if not settings["errors.deadletterqueue.topic.name"]:
+        letters_topic = settings["errors.deadletterqueue.topic.name"]
+        if letters_topic in self._topics:
+            self._invocation.notice(
+                f"kraft: {letters_topic} has this group's own dead letters, so a job of it that the group gives up is "
+                "dropped. To run the original jobs again, use kraft group retry."
+            )
+        elif not letters_topic:
             self._invocation.notice(
                 "kraft: the group has no dead letters, so a job that it gives up is dropped. To keep such jobs, name a "
                 "topic in errors.deadletterqueue.topic.name with kraft group config."

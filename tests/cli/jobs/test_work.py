@@ -205,3 +205,11 @@ async def test_a_worker_warns_if_its_group_has_no_dead_letters(nodes, tmp_path):
     queue = await HttpQueue(nodes).create(errors_deadletterqueue_topic_name="")
     async with worker(queue, tmp_path, "true") as process:
         assert b"has no dead letters" in await asyncio.wait_for(process.stderr.readline(), 60)
+
+
+async def test_a_worker_warns_if_it_reads_the_dead_letters_of_its_own_group(nodes, tmp_path):
+    queue = HttpQueue(nodes)
+    queue.name = f"dlq.{queue.name}"
+    await queue.create(errors_deadletterqueue_topic_name=queue.name)
+    async with worker(queue, tmp_path, "true") as process:
+        assert b"own dead letters" in await asyncio.wait_for(process.stderr.readline(), 60)
