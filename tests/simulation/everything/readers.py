@@ -34,6 +34,7 @@ from wire.messages.offset_for_leader_epoch import (
 from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 1 << 20
+STORE_WAIT_MS: Final = 200
 RETRY_S: Final = 0.2
 POLL_S: Final = 0.7
 
@@ -96,7 +97,9 @@ class Historian(Fetcher):
             await self.rest(POLL_S)
             if partitions := data_partitions(self.cluster):
                 key = key_of(self.rng.choice(partitions))
-                data = await self.fetch(key, self.rng.choice((0, self.rng.randint(0, ends[key]))), wait_ms=200)
+                data = await self.fetch(
+                    key, self.rng.choice((0, self.rng.randint(0, ends[key]))), wait_ms=STORE_WAIT_MS
+                )
                 ends[key] = ends[key] if data is None else max(0, data.last_stable_offset)
 
     async def read_topics(self, names: tuple[str, ...]) -> set[Record]:
@@ -126,7 +129,7 @@ class Historian(Fetcher):
         for key in ((topic.topic_id, index) for index in range(len(topic.partitions))):
             offset, end_offset = 0, None
             while end_offset is None or offset < end_offset:
-                data = await self.fetch(key, offset, wait_ms=200)
+                data = await self.fetch(key, offset, wait_ms=STORE_WAIT_MS)
                 if data is None or data.error_code:
                     offset = offset if data is None else max(offset, data.log_start_offset)
                     await asyncio.sleep(RETRY_S)  # sleeps: virtual time
@@ -186,11 +189,15 @@ class GroupReader(Fetcher, Member):
         position = self.positions.get(key) or await self._fetch_commit(key)
         if position is None or not await self._confirm(key, position):
             return
-        while (data := await self.fetch(key, position.offset, leader_epoch=position.leader_epoch)) is not None:
+        wait_ms = 0
+        while data := await self.fetch(key, position.offset, leader_epoch=position.leader_epoch, wait_ms=wait_ms):
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 position.offset, position.record_epoch = max(0, data.log_start_offset), -1
             self.was_served |= not data.error_code
             batches = list(iterate_batches(data.records or b""))
+            if not batches and not wait_ms and not data.error_code and position.offset < data.last_stable_offset:
+                wait_ms = STORE_WAIT_MS  # the leader has begun to read these records from the store
+                continue
             if not batches or self.positions.get(key) is not position:
                 return
             values = {record.value for record in self.delivered(key, position.offset, data)}
