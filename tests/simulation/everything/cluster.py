@@ -168,6 +168,10 @@ class WholeCluster(OperatedCluster):
             node.readiness() for node in nodes.values()
         )
 
+    def has_second_cluster(self) -> bool:
+        """Whether a node serves as a cluster of its own, beside the others."""
+        return any(len(node.image.brokers) == 1 and not node.readiness() for node in self.nodes().values())
+
     def is_well(self) -> bool:
         """Whether they are healthy too, and have three voters and their store.
 

@@ -207,13 +207,8 @@ class Recipes:
         await cluster.run_for(3.0)
         await cluster.kraft("topic", "create", "stray", "-r", "1", "--timeout", "2", at=first)
         cluster.heal()
-
-        def is_second_cluster() -> bool:
-            node = cluster.nodes().get(first)
-            return node is not None and not node.readiness() and len(node.image.brokers) == 1
-
         await cluster.until(
-            lambda: not is_second_cluster(), "the second cluster stopped", MEETS_WITHIN_S, promise="V14"
+            lambda: not cluster.has_second_cluster(), "the second cluster stopped", MEETS_WITHIN_S, promise="V14"
         )
 
     # ---- docs/operations.md
