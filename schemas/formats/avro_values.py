@@ -184,7 +184,11 @@ class JsonConverter:
 
     def _takes(self, union: AvroType, at: int, value: Any) -> bool:
         try:
-            return self._branch(union, value)[0] == at
+            chosen = self._branch(union, value)
+            if isinstance(value, dict) and value.keys() == {union.parts[at].label}:
+                # If this key were taken for the branch's name, the value would keep its branch but lose the key.
+                return chosen == (at, self.convert(union.parts[at], value))
+            return chosen[0] == at
         except MismatchError:
             return False
 

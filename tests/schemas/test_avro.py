@@ -387,6 +387,14 @@ def test_a_value_that_fits_two_named_types_must_name_one(union, given):
         avro(record(("event", ["null", *union]))).encode(json.dumps({"event": given}).encode(), is_v2=False)
 
 
+@pytest.mark.parametrize("value", [{}, {"map": {}}, {"map": {"map": {}}}])
+def test_a_key_that_is_the_name_of_its_own_branch_is_not_lost(value):
+    maps = {"type": "map", "values": {"type": "map", "values": {"type": "map", "values": "int"}}}
+    parsed = avro([record(("n", "int", 0)), maps])
+    payload = parsed.encode(json.dumps({"map": value}).encode(), is_v2=True)
+    assert payload == parsed.encode(parsed.decode(payload, is_v2=False), is_v2=False)
+
+
 def test_a_default_takes_the_first_branch_that_it_fits():
     parsed = avro(record(("a", ["bytes", "string"], "x"), ("b", [CREATED, DELETED], {"id": 1})))
     assert b"\x00\x02x\x00\x02" == parsed.encode(b"{}", is_v2=False)
