@@ -132,7 +132,7 @@ def test_sigterm_ends_in_good_order_with_exit_code_0(node: NodeProcess) -> None:
     assert (node.directory / "data" / ".kraft_cleanshutdown").exists()
 
 
-def test_a_ready_line_that_nobody_reads_stops_no_node(node: NodeProcess) -> None:
+def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     reader, writer = os.pipe()
     os.close(reader)
     node.start("--format-directory", "--ready-line", "started", stdout=writer)
