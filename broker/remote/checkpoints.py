@@ -253,9 +253,10 @@ class Checkpoints:
         return None
 
     async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
-        """They are read after the records, so each record has its schema.
+        """Add the registry's schemas to the checkpoint. They are read after the records, so each record has its schema.
 
-        Without an answer those before stay, or at least an id, so that a restore skips the ids of newer ones (C1).
+        If the registry does not answer, repeat the schemas of the previous checkpoint. If that has none, store only an
+        id, because a restore then skips the ids that records may already use (C1).
         """
         host = self._context.coordinators.schema_host
         if not host.has_topic:
