@@ -358,7 +358,10 @@ class ThreadedQuorum:
         try:
             answer = await handler(node_id, payload)
         except Exception as error:  # noqa: BLE001  # the peer gets an answer after any error
-            _log.exception("peer request handler failed", peer_id=node_id)
+            if isinstance(error, OutcomeUnknown):  # usual when the leader changes, so no traceback alarms the operator
+                _log.warning("peer request has an unknown outcome", peer_id=node_id, reason=str(error))
+            else:
+                _log.exception("peer request handler failed", peer_id=node_id)
             reply(ReplyKind.FAILED, f"its handler raised {type(error).__name__}: {error}".encode())
         else:
             reply(ReplyKind.DONE, answer)

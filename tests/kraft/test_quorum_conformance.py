@@ -5,6 +5,7 @@ import threading
 import time
 
 import pytest
+import structlog.testing
 
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from kraft.quorum import RoleChange  # noqa: TC001  # a value here, an annotation there
@@ -276,3 +277,15 @@ async def test_a_state_machine_that_raises_stops_its_node_for_good(cluster):
     await until(lambda: not leader.is_leader)
     with pytest.raises((NotLeader, OutcomeUnknown)):
         await leader.propose(b"x", timeout_s=1)
+
+
+@without_five
+async def test_a_request_that_a_change_of_the_leader_leaves_in_doubt_logs_no_traceback(cluster):
+    async def answer(_asker: int, _payload: bytes) -> bytes:
+        raise OutcomeUnknown("leadership was lost")
+
+    await cluster.leader()
+    cluster.members[1].on_request(answer)
+    with structlog.testing.capture_logs() as log, pytest.raises(OutcomeUnknown, match="leadership was lost"):
+        await observer_of(cluster).request(1, b"", timeout_s=30)
+    assert [] == [event for event in log if event.get("exc_info")]
