@@ -6,14 +6,14 @@ if no such step lies between them. `test_everything_checker.py` plants each defe
 
 import sys
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import combinations
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.faults.checker import Violation
-from tests.faults.everything.evidence import STATE, Delivery, Evidence, Logs, Survey, key_of, load, texts_of
+from tests.faults.everything.evidence import STATE, Due, Evidence, Logs, Survey, key_of, load, texts_of
 from tests.faults.history import Outcome
 from tests.faults.queue_workers import check_jobs
 
@@ -29,6 +29,11 @@ class Sighting(NamedTuple):
     text: str
     began_s: float
     ended_s: float
+
+
+def is_calm(evidence: Evidence, began_s: float, ended_s: float) -> bool:
+    """Whether no destructive step overlaps this time."""
+    return not any(step.began_s <= ended_s and began_s <= step.ended_s for step in evidence.steps)
 
 
 class _Facts:
@@ -57,8 +62,7 @@ class _Facts:
         ]
 
     def is_calm(self, began_s: float, ended_s: float) -> bool:
-        """Whether no destructive step overlaps this time."""
-        return not any(step.began_s <= ended_s and began_s <= step.ended_s for step in self.evidence.steps)
+        return is_calm(self.evidence, began_s, ended_s)
 
     def missing_from(self, logs: Logs, at_s: float) -> list[Sighting]:
         """The records that were committed at that time, with no destructive step since, and are not in the logs."""
@@ -112,22 +116,28 @@ def _writes(facts: _Facts) -> Iterator[Violation]:
             yield from _report("duplicate", f"served twice after {survey.after}", twice)
 
 
-def unread(deliveries: Iterable[Delivery], reader: str, survey: Survey, partitions: Iterable[str]) -> list[Sighting]:
+def unread(evidence: Evidence, due: Due) -> list[Sighting]:
     """The records of the survey that the reader has not got."""
-    own = [got for got in deliveries if got.reader == reader]
+    survey = evidence.surveys[due.survey]
+    own = [got for got in evidence.deliveries if got.reader == due.reader and got.at_s <= due.at_s]
     texts = {got.text for got in own}
     # The cleaner may have removed a record between the survey and the reader's fetch, which then got its successor.
     newest = {(got.partition, key_of(got.text)): got.offset for got in own}
-    served = (Sighting(name, *record, 0, 0) for name in partitions for record in survey.logs[name].items())
-    return [seen for seen in served if seen.text not in texts and not _is_replaced(seen, newest)]
+    # The cluster can't correct a position that a client outside of any group's membership carries over a cut (G4).
+    carried = {
+        held.partition: held.offset
+        for held in sorted(evidence.held_positions, key=lambda held: held.offset)
+        if held.reader == due.reader and not is_calm(evidence, held.began_s, held.ended_s)
+    }
+    served = (Sighting(name, *record, 0, 0) for name in due.partitions for record in survey.logs[name].items())
+    lacking = (seen for seen in served if seen.text not in texts and not _is_replaced(seen, newest))
+    return [seen for seen in lacking if seen.offset >= carried.get(seen.partition, 0)]
 
 
 def _readers(facts: _Facts) -> Iterator[Violation]:
     """Every record that is served reaches every group and the queue, whenever it was written."""
     for due in facts.evidence.dues:
-        survey = facts.evidence.surveys[due.survey]
-        deliveries = [got for got in facts.evidence.deliveries if got.at_s <= due.at_s]
-        skipped = unread(deliveries, due.reader, survey, due.partitions)
+        survey, skipped = facts.evidence.surveys[due.survey], unread(facts.evidence, due)
         yield from _report("skipped", f"{due.reader} never got what is served after {survey.after}", skipped)
 
 

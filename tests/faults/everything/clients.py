@@ -19,7 +19,16 @@ import confluent_kafka
 from tests.faults.client import Client, DoubtfulError, NotSentError
 from tests.faults.client_threads import ClientThreads
 from tests.faults.everything import records
-from tests.faults.everything.evidence import EVENTS, PARTITIONS, STATE, TOPICS, Delivery, Evidence, Registration
+from tests.faults.everything.evidence import (
+    EVENTS,
+    PARTITIONS,
+    STATE,
+    TOPICS,
+    Delivery,
+    Evidence,
+    HeldPosition,
+    Registration,
+)
 from tests.faults.harness import Node, kafka_servers
 from tests.faults.history import Outcome, Send
 from tests.faults.queue_workers import Job, QueueWorkers
@@ -200,6 +209,9 @@ class Pipeline(Application):
             partition = f"{self._context.topic}-{write.partition}"
             evidence.transactional.add(write.value)
             evidence.sends.append(Send(partition, (write.value,), began_s, time.monotonic(), outcome, offsets))
+        if transaction.progress is not None and transaction.ending in MAY_BE_VISIBLE:
+            place = f"{self._context.source}-0", transaction.progress.end
+            evidence.held_positions.append(HeldPosition(self._name, *place, began_s, transaction.commit_sent_s))
         evidence.counts[f"transactions {transaction.ending}"] += bool(transaction.writes)
 
     def _read_input(self) -> Progress | None:

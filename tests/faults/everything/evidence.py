@@ -45,6 +45,17 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
+class HeldPosition:
+    """A position that only a transactional application had, from its fetch until it asked for the commit."""
+
+    reader: str
+    partition: str
+    offset: int
+    began_s: float
+    ended_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """A destructive step: one that may take acknowledged records out of a log, as the manual says."""
 
@@ -137,6 +148,7 @@ class Evidence:
     """A record of a transaction is acknowledged with its commit, and refused if the transaction can't have one."""
     transactional: set[str] = field(default_factory=set)
     deliveries: list[Delivery] = field(default_factory=list)
+    held_positions: list[HeldPosition] = field(default_factory=list)
     jobs: dict[str, Job] = field(default_factory=dict)
     dead_letters: set[str] | None = None
     """None unless the queue has finished all jobs of the last survey."""

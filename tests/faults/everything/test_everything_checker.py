@@ -10,6 +10,7 @@ from tests.faults.everything.evidence import (
     Delivery,
     Due,
     Evidence,
+    HeldPosition,
     Registration,
     Removal,
     Step,
@@ -159,6 +160,12 @@ def test_the_notice_of_set_aside_records_names_the_loss_too():
 def test_a_file_that_a_recovery_has_left_in_the_store_counts_as_set_aside_if_a_notice_names_it():
     notices = (NOTICE, "the store has 2 files; no reader gets their records")
     assert [] == names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({CUT}), notices=notices))
+
+
+@pytest.mark.parametrize(("offset", "began_s", "names"), [(2, 9, []), (1, 9, ["skipped"]), (2, 12, ["skipped"])])
+def test_only_a_position_that_a_client_carried_over_a_step_excuses_records_before_it(offset, began_s, names):
+    held_positions = [HeldPosition("group", EVENTS, offset, began_s, 13)]
+    assert names == names_after(deliveries=without(NEW), held_positions=held_positions)
 
 
 def test_an_id_may_come_again_after_the_steps_that_the_manual_names():

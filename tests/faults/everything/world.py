@@ -247,7 +247,7 @@ class World:
         in_store = frozenset(records.texts_in_store(self.store))
         survey = Survey(after, began_s, ended_s, reader.logs, self._set_aside(), self.advisor.notices(), in_store)
         self.evidence.surveys.append(survey)
-        self._wait_for_readers(survey)
+        self._wait_for_readers()
         self.pause(BEHIND)
         self.mirror.verify(began_s)
 
@@ -261,12 +261,15 @@ class World:
         kept = (Path(row["log_dir"], row["folder"]) for row in rows if row["state"] in {"set-aside", "cut-tail"})
         return frozenset(records.texts_in(kept))
 
-    def _wait_for_readers(self, survey: Survey) -> None:
+    def _wait_for_readers(self) -> None:
         readers = dict.fromkeys((*GROUPS, QUEUE), PARTITION_NAMES)
         readers |= {name: (f"{source}-0",) for name, (_, _, source) in PIPELINES.items()}
 
+        def dues() -> list[Due]:
+            return [Due(name, own, len(self.evidence.surveys) - 1, time.monotonic()) for name, own in readers.items()]
+
         def have_read_all() -> bool:
-            return not any(unread(self.evidence.deliveries, name, survey, own) for name, own in readers.items())
+            return not any(unread(self.evidence, due) for due in dues())
 
         def have_new_records() -> bool:
             return readers.keys() <= {got.reader for got in self.evidence.deliveries[before:]}
@@ -274,8 +277,7 @@ class World:
         before = len(self.evidence.deliveries)
         self.advisor.wait_for_service(lambda: have_read_all() or have_new_records(), "every reader gets some record")
         self.advisor.give_time(have_read_all)
-        number = len(self.evidence.surveys) - 1
-        self.evidence.dues += [Due(name, own, number, time.monotonic()) for name, own in readers.items()]
+        self.evidence.dues += dues()
 
     def finish(self) -> None:
         """Let the queue finish its jobs, and read the dead letters, the schemas and the backups."""
