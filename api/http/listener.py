@@ -24,6 +24,7 @@ from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
 from kraft.sockets.closing_ports import close_port
+from kraft.sockets.host_names import addresses_to_bind
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -261,7 +262,7 @@ class HttpListener:
         self._connections = GuardedServer(self._app, self._count)
         self._server = await asyncio.get_running_loop().create_server(
             self._connections,
-            self.address.host or None,
+            await addresses_to_bind(self.address.host) or None,
             self.address.port,
             ssl=self._ssl_context,
             ssl_handshake_timeout=self._settings.header_deadline_s if self._ssl_context else None,

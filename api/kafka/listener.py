@@ -18,6 +18,7 @@ from api.kafka.registry import SERVED, VERSIONS
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
 from kraft.sockets.closing_ports import close_port
+from kraft.sockets.host_names import addresses_to_bind
 from wire.connection import ReceiveBuffers
 
 CHECK_S: Final = 1.0
@@ -69,7 +70,7 @@ class KafkaListener:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
         self._server = await asyncio.get_running_loop().create_server(
             self._connect,
-            self.address.host or None,
+            await addresses_to_bind(self.address.host) or None,
             self.address.port,
             ssl=self._tls,
             ssl_handshake_timeout=HANDSHAKE_DEADLINE_S if self._tls else None,

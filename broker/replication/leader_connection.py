@@ -13,6 +13,7 @@ from typing import Any, Final
 from broker.access.node_login import CHALLENGE_BYTES, NODE_MECHANISM, follower_answer, leader_proof
 from kraft.peers.connection import watch_for_dead_peer
 from kraft.peers.mutual_tls import is_certificate_at
+from kraft.sockets.host_names import connect
 from metadata.image import Endpoint
 from wire.connection import ClientConnection, ReceiveBuffers
 from wire.messages import API, ApiKey
@@ -160,16 +161,14 @@ async def open_connection(
 
     With TLS the peer must have the certificate of broker `leader_id`, or one for its host that names no broker.
     """
-    loop = asyncio.get_running_loop()
     try:
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            transport, connection = await loop.create_connection(
-                lambda: LeaderConnection(client_id, ReceiveBuffers(0) if buffers is None else buffers),
-                at.host,
-                at.port,
-                ssl=tls,
-                server_hostname=at.host if tls is not None else None,
-            )
+        transport, connection = await connect(
+            lambda: LeaderConnection(client_id, ReceiveBuffers(0) if buffers is None else buffers),
+            at.host,
+            at.port,
+            tls=tls,
+            timeout_s=CONNECT_TIMEOUT_S,
+        )
     except ValueError as error:  # UnicodeError: the advertised host can't be a host name
         raise ConnectionAbortedError(f"{at.host!r} is no host name: {error}") from error
     if tls is not None and not is_certificate_at(transport.get_extra_info("peercert"), leader_id, at.host):

@@ -44,6 +44,7 @@ from kraft.peers.origins import is_dated
 from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
 from kraft.sockets.closing_ports import close_port
+from kraft.sockets.host_names import addresses_to_bind, connect
 from kraft.status import MemberClaim
 from kraft.voter_set import Address, Lineage, Peer, VoterSet
 from kraft.voters import Voter
@@ -113,7 +114,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         host, port = self._config.listen
         self._server = await asyncio.get_running_loop().create_server(
             lambda: PeerConnection(self, expected_node_id=None),
-            host,
+            await addresses_to_bind(host),
             port,
             ssl=self._server_tls,
             ssl_handshake_timeout=DIAL_TIMEOUT_S if self._server_tls else None,
@@ -289,21 +290,20 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     async def _dial(self, node_id: int, host: str, port: int) -> PeerConnection | None:
         """Connect; None if that failed."""
-        loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(DIAL_TIMEOUT_S):
-                _, connection = await loop.create_connection(
-                    lambda: PeerConnection(self, expected_node_id=node_id),
-                    host,
-                    port,
-                    ssl=self._client_tls,
-                )
+            _, connection = await connect(
+                lambda: PeerConnection(self, expected_node_id=node_id),
+                host,
+                port,
+                tls=self._client_tls,
+                timeout_s=DIAL_TIMEOUT_S,
+            )
         except (
             OSError,
             ValueError,
             OverflowError,
         ) as error:  # ValueError, OverflowError: an invalid host name or port
-            self._note_refusal(node_id, f"cannot reach {host}:{port}: {error or type(error).__name__}")
+            self._note_refusal(node_id, f"cannot reach {host}:{port}: {error}")
             return None
         return connection
 

@@ -21,6 +21,7 @@ from api.http.protocol.errors import NODE_ONLY, RETRIABLE, ApiError, Outcome, St
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.protocol.node_headers import FORWARDED, SENT_MS, TOPIC_ID
+from api.http.routing.node_resolver import NodeResolver
 from wire.identifiers import uuid_to_text
 
 if TYPE_CHECKING:
@@ -197,6 +198,8 @@ class Forwarder:
                 limit_per_host=CONNECTIONS_PER_NODE,
                 keepalive_timeout=min(KEEPALIVE_S, self._settings.keepalive_s / 2),
                 ssl=self._settings.proxy_ssl or True,
+                resolver=NodeResolver(),
+                use_dns_cache=False,
             )
             self._session = aiohttp.ClientSession(
                 connector=connector,

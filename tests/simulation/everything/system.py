@@ -55,7 +55,7 @@ class _Connector(aiohttp.BaseConnector):
     When the process is killed, it and its connections count as closed, since aiohttp would warn of them otherwise.
     """
 
-    def __init__(self, *, ssl: object, **options: Any) -> None:
+    def __init__(self, *, ssl: object, resolver: object, use_dns_cache: bool, **options: Any) -> None:
         super().__init__(**options)
         current_process().on_killed.append(lambda: setattr(self, "_closed", True))
 

@@ -1,0 +1,130 @@
+"""Turn the names of nodes into addresses, for every listener of a node and every connection to another node.
+
+A look-up can take many seconds, and can't be cancelled. So each one has a thread of its own, not one of asyncio's pool,
+where it would delay other work, and its own deadline, apart from that of the connection. A name has at most one look-up
+at a time, which all callers on both loops share. Its answer is kept even if nobody waits for it any more.
+
+While a look-up is slow, or the name server fails, callers get the last addresses of the name. Every use of a name asks
+again, at most once a second, so a changed address is found. An address that is a number needs no look-up and no thread.
+"""
+
+import asyncio
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Final, TypeVar
+
+LOOKUP_TIMEOUT_S: Final = 12.0
+"""For a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
+LISTENER_LOOKUP_TIMEOUT_S: Final = 60.0
+"""Longer, because the node does not start without its listeners."""
+PATIENCE_S: Final = 0.1
+"""For a name with a known address: a healthy name server answers sooner, so an outdated address is not even tried."""
+FRESH_S: Final = 1.0
+
+Connection = TypeVar("Connection", bound=asyncio.BaseProtocol)
+
+
+class _Name:
+    """The last addresses of one name, and its latest look-up."""
+
+    def __init__(self, host: str) -> None:
+        self._host = host
+        self._lock = threading.Lock()
+        self._lookup: Future[None] | None = None
+        self._began_s = self._ended_s = 0.0
+        self._addresses: tuple[str, ...] = ()
+        self._failure = ""
+
+    async def addresses(self, timeout_s: float) -> tuple[str, ...]:
+        lookup = self._current_lookup()
+        wait_s = self._began_s + PATIENCE_S - time.monotonic() if self._addresses else timeout_s
+        if not lookup.done() and wait_s > 0:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.wrap_future(lookup), wait_s)
+        if addresses := self._addresses:
+            return addresses
+        reason = f"failed: {self._failure}" if lookup.done() else f"has no answer after {timeout_s:g} s"
+        raise socket.gaierror(socket.EAI_AGAIN, f"the look-up of the name {self._host!r} {reason}")
+
+    def _current_lookup(self) -> Future[None]:
+        with self._lock:
+            is_fresh = bool(self._addresses) and time.monotonic() - self._ended_s < FRESH_S
+            if self._lookup is None or (self._lookup.done() and not is_fresh):
+                lookup = Future[None]()
+                lookup.set_running_or_notify_cancel()  # so that a caller that gives up does not cancel it for all
+                # A daemon thread, because a look-up that hangs must not delay the end of the process.
+                threading.Thread(target=self._look_up, args=(lookup,), name="name-lookup", daemon=True).start()
+                self._lookup, self._began_s = lookup, time.monotonic()
+            return self._lookup
+
+    def _look_up(self, lookup: Future[None]) -> None:
+        try:
+            answers = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
+            self._addresses = tuple(dict.fromkeys(_address_text(answer[4]) for answer in answers))
+        except ValueError as error:
+            self._failure = f"it is no host name: {error}"
+        except OSError as error:
+            self._failure = error.strerror or str(error)
+            if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
+                self._addresses = ()  # the name is gone, and its address may belong to another machine by now
+        finally:
+            self._ended_s = time.monotonic()
+            lookup.set_result(None)
+
+
+_names: Final[dict[str, _Name]] = {}
+
+
+async def addresses_of(host: str, *, timeout_s: float = LOOKUP_TIMEOUT_S) -> tuple[str, ...]:
+    """Return the addresses of `host`, at least one; raises `socket.gaierror` with a reason that names the host."""
+    if _is_number(host):
+        return (host,)
+    return await _names.setdefault(host, _Name(host)).addresses(timeout_s)
+
+
+async def addresses_to_bind(host: str) -> str | tuple[str, ...]:
+    """Return the `host` argument of `create_server`; an empty host means all interfaces. Raises `socket.gaierror`."""
+    return host if _is_number(host) else await addresses_of(host, timeout_s=LISTENER_LOOKUP_TIMEOUT_S)
+
+
+async def connect(
+    factory: Callable[[], Connection], host: str, port: int, *, tls: ssl.SSLContext | None, timeout_s: float
+) -> tuple[asyncio.Transport, Connection]:
+    """Connect to the first address of `host` that accepts. Raises OSError, which always has a text.
+
+    `timeout_s` begins after the look-up. TLS sees the name, not the address.
+    """
+    loop, addresses = asyncio.get_running_loop(), await addresses_of(host)
+    name = None if tls is None else host
+    try:
+        async with asyncio.timeout(timeout_s):
+            for address in addresses[:-1]:
+                try:
+                    return await loop.create_connection(factory, address, port, ssl=tls, server_hostname=name)
+                except ssl.SSLError:
+                    raise  # the node was reached, and the refusal of its other address would hide this reason
+                except OSError:
+                    continue
+            return await loop.create_connection(factory, addresses[-1], port, ssl=tls, server_hostname=name)
+    except TimeoutError:
+        raise TimeoutError(f"no connection within {timeout_s:g} s") from None
+    except OSError as error:
+        if not str(error):  # asyncio raises it so when the peer closes during the TLS handshake
+            error.args = ("the peer closed the connection",)
+        raise
+
+
+def _is_number(host: str) -> bool:
+    """Whether the host is an IPv4 or IPv6 address, or empty. A name has no colon, and not only digits."""
+    return ":" in host or not host.strip("0123456789.")
+
+
+def _address_text(address: tuple[object, ...]) -> str:
+    """The host of a socket address. A link-local IPv6 address is of no use without the number of its interface."""
+    scope_id = address[3] if address[3:] else 0
+    return f"{address[0]}%{scope_id}" if scope_id else str(address[0])
