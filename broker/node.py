@@ -20,6 +20,7 @@ from broker.access.optional_tokens import tokens_for
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
+from broker.clock_check import ClockCheck
 from broker.cluster_image import ClusterImage, OnImage
 from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
@@ -106,6 +107,9 @@ class Node:
         """The owner of the node's background tasks; an exception in one of them stops the node."""
         self.machine = machine
         self.clock = machine.clock
+        self.clock_check = ClockCheck(
+            self.broker_id, self.clock, image=lambda: self.image, is_registered=lambda: self.broker_epoch is not None
+        )
         self.place = machine.place_of(config)
         self.purgatory = AsyncPurgatory(self.loop)
         """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
@@ -136,6 +140,7 @@ class Node:
             machine=machine,
             on_offline=self._on_disk_failure,
             syncs=self.counts.log_syncs,
+            deletion_ms=self.clock_check.deletion_ms,
         )
         self.replication_tls: ssl.SSLContext | None = None
         self._session = ControllerSession(config.broker_session_timeout_ms)
@@ -168,6 +173,7 @@ class Node:
             directories=directories,
             image=lambda: self.image,
             machine=self.machine,
+            clock_check=self.clock_check,
         )
         preferred = PreferredHandover(self, self.handover, self._reconciler)
         parts = [
@@ -301,6 +307,7 @@ class Node:
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self.condition.on_answer(answer)
+        self.clock_check.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
             self.tasks.start(self.handover.relieve(), "overload handover")
@@ -362,6 +369,7 @@ class Node:
             full_disks=self._directories.space.full_disks,
             disk_percent=self._directories.fullest_percent,
             set_aside=lambda: self._directories.set_aside,
+            wrong_clock=self.clock_check.wrong_clock,
             store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later
             refusal=lambda: None if self._registration is None else self._registration.refusal,
         )

@@ -14,6 +14,7 @@ from uuid import UUID
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.clock import Clock
+from broker.clock_check import ClockCheck
 from broker.configuration.node_config import NodeConfig
 from broker.machine import Machine
 from broker.metrics import BrokerCounts
@@ -35,6 +36,7 @@ class NodeContext(Protocol):
     config: NodeConfig
     machine: Machine
     clock: Clock
+    clock_check: ClockCheck
     place: Place
     loop: asyncio.AbstractEventLoop
     tasks: Tasks

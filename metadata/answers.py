@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Annotated, TypeAlias
 from uuid import UUID
 
-from msgspec import Meta, Struct, structs
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from metadata import bounds
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
@@ -65,6 +65,8 @@ class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
     """Time since any broker last got `may_hand_over`; None after `overload_handover.PAUSE_MS`."""
     applied_by_all: bounds.LogIndexField = 0
     """For a broker that delays its fence: the index that every broker in service has reported as applied."""
+    majority_ms: bounds.WallTimeField | UnsetType = UNSET
+    """For a heartbeat with a wall time: the time on which a majority of the brokers agrees, if there is one (S20)."""
 
 
 class PartitionRefusal(Struct, frozen=True, kw_only=True):

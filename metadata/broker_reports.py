@@ -137,6 +137,14 @@ MOVED_NAMED_MAX: Final = 100
 MovedGroups = Annotated[tuple[MovedGroup, ...], Meta(max_length=MOVED_NAMED_MAX)]
 
 
+class WrongClock(Struct, frozen=True):
+    """A broker whose wall clock is minutes away from those of the majority (S20)."""
+
+    broker_id: bounds.BrokerIdField
+    ahead_ms: int | None
+    """Negative if the clock is behind. None if the clocks differ and no majority agrees, so that any may be wrong."""
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -181,6 +189,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     set_aside: SetAside = ()
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     unserved: Annotated[tuple[Unserved, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
+    wrong_clocks: Annotated[tuple[WrongClock, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET

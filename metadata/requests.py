@@ -193,6 +193,8 @@ class Heartbeat(_Request, frozen=True, kw_only=True):
     """None from a broker of version 1."""
     delays_fence: bool = False
     """With `wants_shutdown`: it still sends its clients to the new leaders. Older controllers skip this."""
+    wall_ms: bounds.WallTimeField | UnsetType = UNSET
+    """Its wall clock (S20); left out before metadata version 5, and with fewer than three brokers."""
 
 
 class LostReplicasRequest(_Request, frozen=True, kw_only=True):

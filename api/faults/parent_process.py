@@ -57,6 +57,7 @@ class ParentProcess:
     def take_orders(self, node: Node) -> None:
         """Carry out orders from now on."""
         self._node = node
+        node.clock_check.is_shared = True
         self._channel.settimeout(0)
         asyncio.get_running_loop().add_reader(self._channel, self._on_order)
 

@@ -8,7 +8,7 @@ committed image and carry preconditions, so one made after an unnoticed loss of 
 import asyncio
 from typing import Final
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from broker.controller.cluster_keeping import ClusterKeeping
 from broker.event_log import logger
@@ -17,9 +17,10 @@ from kraft.background.backoff import wait_for_event
 from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.status import RoleChange
 from metadata import codec
-from metadata.answers import AdminAnswer, NotControllerAnswer, PartitionsChanged, Refused
+from metadata.answers import AdminAnswer, HeartbeatAnswer, NotControllerAnswer, PartitionsChanged, Refused
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.commands import BeginTimeline, ChangePartitions, Proposal
+from metadata.deciding.clock_comparison import ClockComparison
 from metadata.deciding.controller import Controller
 from metadata.deciding.recovery_plan import RecoveryPlan
 from metadata.delta import Delta
@@ -59,6 +60,7 @@ class ActiveController:
         self._controller = controller
         self._node_id = node.broker_id
         self._clock = node.clock
+        self._clocks = ClockComparison()
         self._new_id = node.machine.new_id
         self._log = logger()
         self._active_term: int | None = None
@@ -175,10 +177,21 @@ class ActiveController:
             troubles = self._controller.troubles(image, now_ms, controller_id=self._node_id)
             if notes := self._keeping.notes:
                 troubles = structs.replace(troubles, keeping=tuple(note[:MAX_MESSAGE_CHARACTERS] for note in notes))
-            return structs.replace(answer, is_certain=self._quorum.is_followed, troubles=troubles)
+            answer = structs.replace(answer, is_certain=self._quorum.is_followed, troubles=troubles)
+            return self._with_clocks(answer, request, now_ms)
         if isinstance(request, RegistrationRequest):
             return self._controller.register(image, request, now_ms=now_ms)
         return self._controller.decide(image, request, command_id=command_id, new_id=self._new_id(), now_ms=now_ms)
+
+    def _with_clocks(self, answer: HeartbeatAnswer, heartbeat: Heartbeat, now_ms: int) -> HeartbeatAnswer:
+        """Add the time of the majority and the wrong clocks, if the broker has sent its time (S20)."""
+        if heartbeat.wall_ms is UNSET:
+            return answer
+        self._clocks.note(heartbeat.broker_id, wall_ms=heartbeat.wall_ms, now_ms=now_ms)
+        unfenced = (broker.broker_id for broker in self._node.image.brokers.values() if not broker.fenced)
+        majority_ms, wrong_clocks = self._clocks.compare(unfenced, now_ms)
+        troubles = structs.replace(answer.troubles, wrong_clocks=wrong_clocks) if wrong_clocks else answer.troubles
+        return structs.replace(answer, majority_ms=UNSET if majority_ms is None else majority_ms, troubles=troubles)
 
     async def _propose(self, proposal: Proposal, *, timeout_s: float) -> AdminAnswer:
         began_ms = self._clock.monotonic_ms()

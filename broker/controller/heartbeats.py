@@ -195,6 +195,7 @@ class Heartbeats:
             delays_fence=self._delays_fence,
             reported_lost_replicas=True,
             report=self._report(),
+            wall_ms=self._node.clock_check.reading(),
         )
         sent_s = asyncio.get_running_loop().time()
         answer = await self._link.ask(heartbeat, timeout_s=max(1.0, 2 * self._interval_s))

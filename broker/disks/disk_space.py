@@ -33,11 +33,13 @@ class DiskSpace:
         *,
         machine: Machine,
         run_retention: Callable[[], None],
+        deletion_ms: Callable[[], int],
     ) -> None:
         self._broker_id = broker_id
         self._directories = directories
         self._run_retention = run_retention
         self._clock = machine.clock
+        self._deletion_ms = deletion_ms
         self._executor = machine.threads(1, "log-shortening")
         self._log = logger()
         self._full: dict[LogDirectory, list[UnfreedLog]] = {}
@@ -98,7 +100,7 @@ class DiskSpace:
         kept_bytes: dict[PartitionLog, int] = {}
         for log in list(directory.logs.values()):
             try:
-                if (cut := find_cut(log, self._clock.wall_ms())) is not None:
+                if (cut := find_cut(log, self._deletion_ms())) is not None:
                     kept_bytes[log] = cut.kept_bytes
             except (RefusedError, OSError) as error:
                 self._on_failure(log, error)
@@ -109,7 +111,7 @@ class DiskSpace:
         """Shorten the log, if it still has a deletable part; returns the sizes if the copy does not fit on the disk."""
         await asyncio.sleep(0)
         try:
-            cut = find_cut(log, self._clock.wall_ms())
+            cut = find_cut(log, self._deletion_ms())
             if cut is not None and cut.needed_bytes > directory.free_bytes:
                 return UnfreedLog(log.topic_name, log.partition, cut.freed_bytes, cut.needed_bytes)
             if cut is not None:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from broker.clock_check import NOTHING_IS_OLD_MS, ClockCheck
 from broker.configuration.part_settings import CleaningSettings
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
@@ -49,12 +50,14 @@ class LogCleaning:
         directories: LogDirectories,
         image: Callable[[], Image],
         machine: Machine,
+        clock_check: ClockCheck,
     ) -> None:
         self._settings = settings
         self._directories = directories
         self._image = image
         self._executor = machine.threads(1, "log-cleaner")
         self._clock = machine.clock
+        self._clock_check = clock_check
         self._rest = partial(time.sleep, REST_S)
         self._log = logger()
         self._throttle_from_ms = 0.0
@@ -106,18 +109,25 @@ class LogCleaning:
         return max(due, key=lambda found: (found.is_overdue, found.dirty_ratio), default=None)
 
     def _cleanable(self, log: PartitionLog, *, after_checkpoint: bool = False) -> CleanableLog | None:
-        if not log.config.compacts:
+        if not log.config.compacts or (terms := self._terms(log)) is None:
             return None
+        now_ms, drops_tombstones = terms
         try:
-            return find_cleanable(
-                log,
-                self._clock.wall_ms(),
-                drops_tombstones=self._drops_tombstones(log),
-                after_checkpoint=after_checkpoint,
-            )
+            return find_cleanable(log, now_ms, drops_tombstones=drops_tombstones, after_checkpoint=after_checkpoint)
         except (RefusedError, OSError) as error:
             self._stop(log, error)
             return None
+
+    def _terms(self, log: PartitionLog) -> tuple[int, bool] | None:
+        """The time by which the log is cleaned, and whether tombstones may go; None if the log must wait (S20).
+
+        With a wrong clock, only records that later ones have replaced are removed, and only if their age does not
+        matter. The delete horizons that such a cleaning writes count from the time of the majority.
+        """
+        if (now_ms := self._clock_check.deletion_ms()) != NOTHING_IS_OLD_MS:
+            return now_ms, self._drops_tombstones(log)
+        majority_ms = self._clock_check.majority_ms()
+        return None if majority_ms is None or log.config.min_compaction_lag_ms else (majority_ms, False)
 
     def _drops_tombstones(self, log: PartitionLog) -> bool:
         """Whether every replica is in sync."""
@@ -129,8 +139,11 @@ class LogCleaning:
     async def _clean(self, found: CleanableLog) -> bool:
         """Clean one log; returns False if the others should wait too."""
         log = found.log
+        if (terms := self._terms(log)) is None:
+            return False
+        now_ms, drops_tombstones = terms
         try:
-            plan = plan_cleaning(found, self._clock.wall_ms(), drops_tombstones=self._drops_tombstones(log))
+            plan = plan_cleaning(found, now_ms, drops_tombstones=drops_tombstones)
         except RefusedError as error:
             self._stop(log, error)
             return True

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
 from broker.disks.disk_space import DiskSpace
 from broker.disks.proofs import Proofs
@@ -98,6 +99,7 @@ class LogDirectories:
         machine: Machine,
         on_offline: Callable[[Iterable[tuple[UUID, int]]], None],
         syncs: Histogram,
+        deletion_ms: Callable[[], int],
     ) -> None:
         """`on_offline` is called once for each directory that fails, with its partitions (S19)."""
         self.defaults = defaults
@@ -115,6 +117,9 @@ class LogDirectories:
         self._clock = machine.clock
         self._on_offline = on_offline
         self._syncs = syncs
+        self._deletion_ms = deletion_ms
+        self._waits_for_clock = False
+        """Whether the last run of retention could not go by time. It is repeated as soon as it can."""
         self._log = logger()
         self._recovery = machine.threads(1, "log-recovery")
         self._jobs = machine.job_threads(THREADS, "fdatasync")
@@ -123,7 +128,9 @@ class LogDirectories:
         self._opened: list[LogDirectory] = []
         self._storages: dict[str, Storage] = {}
         self._directories = [self._directory(str(path)) for path in config.log_directories]
-        self.space = DiskSpace(config.node_id, self._opened, machine=machine, run_retention=self.run_retention)
+        self.space = DiskSpace(
+            config.node_id, self._opened, machine=machine, run_retention=self.run_retention, deletion_ms=deletion_ms
+        )
 
     def _directory(self, path: str) -> LogDirectory:
         flusher = Flusher(
@@ -228,14 +235,17 @@ class LogDirectories:
                 checkpoint_ms = now_ms
                 for directory in self._directories:
                     await _checkpoint_in_steps(directory)
-            if now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
+            has_clock_again = self._waits_for_clock and self._deletion_ms() != NOTHING_IS_OLD_MS
+            if has_clock_again or now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
                 self.run_retention()
 
     def run_retention(self) -> None:
-        """Delete old segments now."""
+        """Delete old segments now: by size, and by time if the clock is right (S20)."""
+        now_ms = self._deletion_ms()
+        self._waits_for_clock = now_ms == NOTHING_IS_OLD_MS
         for directory in self._directories:
-            freed_bytes = directory.run_retention(self._clock.wall_ms())
+            freed_bytes = directory.run_retention(now_ms)
             if freed_bytes:
                 self._log.info("old segments deleted", path=directory.path, freed_bytes=freed_bytes)
 

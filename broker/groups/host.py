@@ -236,7 +236,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
             group_ids = list(shard.groups) if shard.is_loaded else []
             for at in range(0, len(group_ids), EXPIRING_AT_ONCE):
                 if shard.leads:
-                    shard.execute(partial(_expire_offsets, group_ids[at : at + EXPIRING_AT_ONCE]))
+                    some_ids = group_ids[at : at + EXPIRING_AT_ONCE]
+                    shard.execute(partial(_expire_offsets, some_ids, self._node.clock_check.deletion_ms()))
                 await asyncio.sleep(0)
                 with suppress(RefusedError, OutcomeUnknownError):  # another broker leads: the next step notices
                     await shard.wait_until_written()
@@ -267,5 +268,5 @@ def _or_refusal(answer: NowOrLater[Response | ErrorCode], response: Callable[...
     return then(answer, lambda given: response(error_code=given) if isinstance(given, ErrorCode) else given)
 
 
-def _expire_offsets(group_ids: list[str], core: GroupCoordinator, now: Now) -> None:
-    core.offsets.expire(group_ids, now)
+def _expire_offsets(group_ids: list[str], deletion_ms: int, core: GroupCoordinator, now: Now) -> None:
+    core.offsets.expire(group_ids, now._replace(wall_ms=deletion_ms))

@@ -13,6 +13,7 @@ from typing import Final
 
 from broker.health.trouble_reasons import (
     NodeView,
+    clock_reasons,
     dropped_job_notices,
     expiry_notices,
     full_disk_reasons,
@@ -98,6 +99,7 @@ def health_of(
         *store_reasons(stores, can_take_over=_can_take_over(image, [*found.leaderless, *found.under_min_in_sync])),
         *disk_reasons,
         *unserved_reasons(troubles, view),
+        *clock_reasons(troubles, view),
     ]
     if view.standstill is not None:
         reasons = [view.standstill, *disk_reasons]  # all else follows from it, and its advice would mislead

@@ -26,6 +26,7 @@ from metadata.broker_reports import (
     SetAsideRecords,
     StoreReport,
     Unserved,
+    WrongClock,
 )
 from metadata.deciding.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION
@@ -49,6 +50,7 @@ class Condition:
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
         store: Callable[[], StoreReport | None] = lambda: None,
         refusal: Callable[[], str | None] = lambda: None,
+        wrong_clock: Callable[[], WrongClock | None] = lambda: None,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
@@ -65,6 +67,7 @@ class Condition:
         self._set_aside = set_aside
         self._store = store
         self._refusal = refusal
+        self._wrong_clock = wrong_clock
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
@@ -112,6 +115,7 @@ class Condition:
             store=self._store(),
             unserved=self._unserved(),
             standstill=self.standstill(),
+            wrong_clock=self._wrong_clock(),
         )
 
     def standstill(self) -> str | None:

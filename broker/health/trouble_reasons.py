@@ -16,6 +16,7 @@ from metadata.broker_reports import (
     SetAsideRecords,
     StoreReport,
     Unserved,
+    WrongClock,
     full_disks_of,
 )
 from metadata.image import Loss, LossCause
@@ -49,6 +50,8 @@ class NodeView:
     """The node's own; None while no topic is stored."""
     unserved: Unserved | None = None
     """Why the node's own clients have waited for over a minute."""
+    wrong_clock: WrongClock | None = None
+    """The node's own, which it knows without a controller."""
     standstill: str | None = None
     """Why the node serves nothing until an operator acts."""
     refused_links: Collection[str] = ()
@@ -180,6 +183,32 @@ def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]
     for report in sorted([*others, *([view.unserved] if view.unserved else [])], key=lambda report: report.broker_id):
         more = f" (and {report.count - 1:,} more like it)" if report.count > 1 else ""
         yield f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}"
+
+
+def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
+    """One reason for each node whose clock is far from the majority's, or one for all if there is no majority (S20)."""
+    clocks = {clock.broker_id: clock.ahead_ms for clock in troubles.wrong_clocks or ()}
+    if undecided := [str(node_id) for node_id, ahead_ms in clocks.items() if ahead_ms is None]:
+        yield (
+            f"the clocks of nodes {', '.join(undecided)} are minutes apart, and no majority agrees, so retention by "
+            "time may stand still: set the clocks, and check the machines' time service"
+        )
+    if view.wrong_clock is not None:
+        clocks[view.node_id] = view.wrong_clock.ahead_ms
+    for node_id, ahead_ms in sorted(clocks.items()):
+        if ahead_ms is not None:
+            yield (
+                f"the clock of node {node_id} is {_span(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'} the "
+                "majority's, so that node deletes nothing by time: set its clock, and check its machine's time service"
+            )
+
+
+def _span(span_ms: int) -> str:
+    """A span of two minutes or more, rounded to the largest unit of which it has two."""
+    for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000)):
+        if span_ms >= 2 * unit_ms:
+            return f"{round(span_ms / unit_ms):,} {unit}"
+    return f"{round(span_ms / 60_000)} minutes"
 
 
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[str]:

@@ -109,7 +109,7 @@ class Leaders:
             led.measure()
             if led.upload is not None or self._context.now_s < led.retry_at_s or not self._ownership.is_owner:
                 return
-            if led.is_check_due or is_manifest_due(led, self._context.node.machine.clock.wall_ms()):
+            if led.is_check_due or is_manifest_due(led, self._context.node.clock_check.deletion_ms()):
                 led.upload = self._tasks.start(self._upload(led), "upload")
             else:
                 led.failure, led.failures_count = None, 0
@@ -249,7 +249,7 @@ class Leaders:
             with suppress(RefusedError, OSError):  # the disk reports its own failures
                 change = starts.next_start(
                     led,
-                    context.node.machine.clock.wall_ms(),
+                    context.node.clock_check.deletion_ms(),
                     may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.stored),
                     is_retention_due=is_full or led in unchecked,
                     is_full=is_full,

@@ -215,7 +215,7 @@ class Uploads:
         start_offset, size_bytes, now_ms = (
             draft.start_offset,
             draft.size_bytes,
-            self._context.node.machine.clock.wall_ms(),
+            self._context.node.clock_check.deletion_ms(),
         )
         async with aclosing(self._index.objects(led.log.key, draft, start_offset)) as entries:
             async for entry in entries:

@@ -47,7 +47,8 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self.core.load(read_transaction(key, value))
 
     def _on_loaded(self) -> None:
-        self.core.start(self.now())
+        # S20: with a clock that may be wrong, every id gets its whole lifetime again.
+        self.core.start(self.now()._replace(wall_ms=self._node.clock_check.deletion_ms()))
 
     def _carry_out(self) -> None:
         super()._carry_out()

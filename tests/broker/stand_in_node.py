@@ -2,8 +2,10 @@
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 
 from broker.clock import SystemClock
+from broker.clock_check import ClockCheck
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
 from broker.replication.unserved_clients import UnservedClients
@@ -13,11 +15,13 @@ from metadata.image import Image
 
 def stand_in_node(**attributes: object) -> SimpleNamespace:
     """Return broker 1 of an empty cluster, with the given attributes in addition or instead. Call it on a loop."""
+    clock: Any = attributes.get("clock", SystemClock())
     usual = {
         "broker_id": 1,
         "image": Image.empty("cluster"),
         "machine": THIS_MACHINE,
-        "clock": SystemClock(),
+        "clock": clock,
+        "clock_check": ClockCheck(1, clock, image=lambda: Image.empty("cluster"), is_registered=lambda: True),
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
         "counts": BrokerCounts(),

@@ -1,6 +1,7 @@
 """Runs in which only wall clocks are wrong (S20), so that every decision by wall clock becomes visible.
 
-Retention keeps a day. A clock that jumps forwards by a month may delete all records; one that jumps back deletes none.
+Retention keeps a day. The clocks of a minority jump by up to a month in either direction, and all clocks jump back
+together. Neither may delete a record.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -13,15 +14,20 @@ if TYPE_CHECKING:
 MINUTE_MS: Final = 60_000
 DAY_MS: Final = 24 * 60 * MINUTE_MS
 JUMPS_MS: Final = (0, 3_000, 10_000, 60 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
+TOGETHER_BACK_MS: Final = (0, 0, 120 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
+TOGETHER_SHARE: Final = 0.3
 
 
 class OnlyClocks(Nemesis):
-    """Sets one machine's clock wrong at each fault, forwards or back."""
+    """Sets the clock of one machine of a fixed minority wrong, forwards or back, or sets all clocks back together."""
 
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
         super().__init__(cluster, without=without)
         self._faults = {"clock": self._jump}
         self._directed = 0.0
+        self._minority = self.rng.sample(cluster.node_ids, (len(cluster.node_ids) - 1) // 2)
+        # Retention begins with the oldest segments, so it matters most by which clock the first files are dated.
+        cluster.machines[self._minority[0]].clock.wall_error_ms = self.rng.choice([0, -30 * DAY_MS])
         cluster.retention_ms = DAY_MS
 
     def begin(self) -> None:
@@ -29,6 +35,13 @@ class OnlyClocks(Nemesis):
         self.cluster.watch.only_clocks_jump = True
 
     def _jump(self) -> str:
-        machine = self.cluster.machines[self.rng.choice(self.cluster.node_ids)]
+        node_ids = self.cluster.node_ids
+        if self.rng.random() < TOGETHER_SHARE:
+            error_ms = -self.rng.choice(TOGETHER_BACK_MS)
+            self.cluster.watch.majority_errors_ms.add(error_ms)
+            for node_id in node_ids:
+                self.cluster.machines[node_id].clock.wall_error_ms = error_ms
+            return f"all nodes to {error_ms} ms"
+        machine = self.cluster.machines[self.rng.choice(self._minority)]
         machine.clock.wall_error_ms = self.rng.choice(JUMPS_MS) * self.rng.choice([1, -1])
         return f"node {machine.address} to {machine.clock.wall_error_ms} ms"

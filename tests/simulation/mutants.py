@@ -13,6 +13,7 @@ from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from api.kafka.flow.outgoing import OutgoingAnswers
+from broker.clock_check import ClockCheck
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
@@ -362,6 +363,12 @@ def timers_by_the_wall_clock() -> Iterator[None]:
 @mutant("retention trusts modification times after the clock jumped back", "S20", kind=CLOCKS)
 def files_are_as_old_as_they_say() -> Iterator[None]:
     with patch.object(Disk, "clock_went_back", lambda *_: False):
+        yield
+
+
+@mutant("a node deletes by a clock that it has not compared", "S20", kind=CLOCKS)
+def every_clock_is_right() -> Iterator[None]:
+    with patch.object(ClockCheck, "deletion_ms", lambda check: check._clock.wall_ms()):
         yield
 
 

@@ -3,6 +3,7 @@
 Wraps methods of the real classes during a run; the wrappers do not change what the methods do.
 """
 
+import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
@@ -17,12 +18,14 @@ from logstore.partition_log import PartitionLog
 from metadata import codec
 from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions
+from metadata.deciding.clock_comparison import APART_MS_MAX
 from metadata.image import Image, Partition
 from metadata.topic_configs import MIRROR_SOURCE
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation import metadata_checkers
 from tests.simulation.disk_checkers import DiskCheckers
 from tests.simulation.fetch_checkers import FetchCheckers
+from tests.simulation.machine import Clock
 from tests.simulation.partition_checkers import PartitionCheckers
 from tests.simulation.shadow import Shadow
 from tests.simulation.virtual_loop import current_process
@@ -55,6 +58,8 @@ class Watch:
         """Whether the image of this node has a topic."""
         self.on_point: Callable[[str, Collection[int]], None] = lambda _point, _node_ids: None
         """Called when an outcome is in doubt: the kind of moment, and the nodes involved."""
+        self.majority_errors_ms = {0}
+        """By how much the clocks of a majority have been wrong together, in runs in which only clocks jump."""
         self._clocks_ms = Counter[int]()
         """The latest wall-clock time at which each node has appended."""
         self._node_ids = node_ids
@@ -292,7 +297,7 @@ class Watch:
         return delete_log
 
     def _run_retention(self, real: Any) -> Any:
-        """S20: retention deletes nothing while the clock shows an earlier time than before."""
+        """S20: retention deletes nothing while the clock shows an earlier time than before, or not the majority's."""
 
         def run_retention(directory: LogDirectory, now_ms: int) -> int:
             starts = {key: log.log_start_offset for key, log in directory.logs.items()}
@@ -310,6 +315,10 @@ class Watch:
         address = current_process().address
         if now_ms < self._clocks_ms[address]:
             raise ViolationError("S20", f"the clock of node {address} jumped back, and it deletes up to {log}")
+        if self.only_clocks_jump:
+            error_ms = now_ms - Clock(asyncio.get_running_loop()).wall_ms()
+            if all(abs(error_ms - agreed_ms) > APART_MS_MAX for agreed_ms in self.majority_errors_ms):
+                raise ViolationError("S20", f"node {address} alone is {error_ms} ms ahead, and deletes up to {log}")
 
     def _replica_made(self, real: Any) -> Any:
         def make(replica: Replica, log: PartitionLog, *args: Any) -> None:

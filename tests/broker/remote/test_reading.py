@@ -7,6 +7,7 @@ import time
 import pytest
 
 from archive.folder_store import FolderStore
+from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.remote import chunks, leaders
 from broker.remote.uploads import Uploads
 from broker.replication import replica, unserved_clients
@@ -87,6 +88,25 @@ async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     assert 'kafka_server_brokertopicmetrics_remotelogsizebytes{topic="t"} 10200' in metrics
     assert 'kafka_server_brokertopicmetrics_remotecopylagbytes{topic="t"} 73' in metrics
     assert 'kafka_topic_partition_oldest_offset{topic="t",partition="0"} 0' in metrics
+
+
+async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, monkeypatch):
+    await site.create(**TIERED)
+    await site.write(records(*[b"old" * 1000] * 3, age_ms=60_000))
+    await site.checkpoint()
+    await site.fill(60)
+    await site.free()
+    monkeypatch.setattr(site.node.clock_check, "deletion_ms", lambda: NOTHING_IS_OLD_MS)
+    await site.configure(retention_ms="30000")
+    site.node.apply_retention()
+    await site.fill(1)
+    await site.checkpoint()
+    assert 0 == site.replica().earliest_offset
+    monkeypatch.setattr(site.node.clock_check, "deletion_ms", site.node.clock.wall_ms)
+    site.node.apply_retention()
+    await site.fill(1)
+    await site.checkpoint()
+    assert 3 == site.replica().earliest_offset
 
 
 async def test_a_trim_and_retention_move_the_start_in_the_store(site):

@@ -1,0 +1,129 @@
+"""S20: a node whose clock is far from the majority's deletes nothing by time, and health names it."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec import UNSET
+
+from api.faults.parent_process import MovedClock
+from broker.clock_check import NOTHING_IS_OLD_MS, ClockCheck
+from broker.disks.log_cleaning import LogCleaning
+from broker.health.trouble_reasons import NodeView, clock_reasons
+from broker.machine import THIS_MACHINE, Machine
+from broker.node import Node
+from logstore.log_config import LogConfig
+from metadata.answers import HeartbeatAnswer
+from metadata.broker_reports import ClusterTroubles, WrongClock
+from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
+from tests import clusters
+from tests.clusters import RealCluster
+from tests.waiting import until
+from wire.record_batch import build_batch
+
+NOW_MS = 1_800_000_000_000
+MONTH_MS = 30 * 86_400_000
+
+
+def compared(errors_ms, unfenced):
+    comparison = ClockComparison()
+    for broker_id, error_ms in errors_ms.items():
+        comparison.note(broker_id, wall_ms=NOW_MS + error_ms, now_ms=0)
+    return comparison.compare(unfenced, 0)
+
+
+@pytest.mark.parametrize("error_ms", [MONTH_MS, -MONTH_MS])
+def test_the_majority_decides(error_ms):
+    assert (NOW_MS, (WrongClock(2, error_ms),)) == compared({1: 0, 2: error_ms, 3: 0}, [1, 2, 3])
+
+
+def test_the_first_brokers_that_reach_a_new_controller_are_no_majority():
+    assert (None, ()) == compared({1: MONTH_MS, 2: MONTH_MS}, [1, 2, 3, 4, 5]) == compared({1: MONTH_MS}, [1])
+
+
+def test_two_running_nodes_decide_if_they_agree_and_are_both_named_if_not():
+    assert (NOW_MS, ()) == compared({1: 0, 2: 0}, [1, 2])
+    majority_ms, wrong_clocks = compared({1: 0, 2: MONTH_MS}, [1, 2])
+    (reason,) = clock_reasons(ClusterTroubles(wrong_clocks=wrong_clocks), NodeView(node_id=1, voters=()))
+    assert majority_ms is None
+    assert reason.startswith("the clocks of nodes 1, 2 are minutes apart, and no majority agrees")
+
+
+def test_a_node_that_has_stopped_is_forgotten():
+    comparison = ClockComparison()
+    comparison.note(3, wall_ms=NOW_MS + MONTH_MS, now_ms=0)
+    for broker_id in (1, 2):
+        comparison.note(broker_id, wall_ms=NOW_MS, now_ms=READING_LASTS_MS)
+    assert (NOW_MS, ()) == comparison.compare([1, 2], READING_LASTS_MS)
+
+
+class Clock:
+    passed_ms = error_ms = 0
+
+    def wall_ms(self):
+        return NOW_MS + self.passed_ms + self.error_ms
+
+    def monotonic_ms(self):
+        return self.passed_ms
+
+
+def check_of(clock, *, brokers=3, version=5, is_registered=True):
+    image = SimpleNamespace(cluster_metadata_version=version, brokers=range(brokers))
+    return ClockCheck(1, clock, image=lambda: image, is_registered=lambda: is_registered)
+
+
+def answer(majority_ms):
+    return HeartbeatAnswer(index=1, is_caught_up=True, is_fenced=False, should_shut_down=False, majority_ms=majority_ms)
+
+
+def test_the_last_comparison_serves_without_a_controller_and_shows_a_jump_at_once():
+    clock = Clock()
+    check = check_of(clock)
+    assert NOTHING_IS_OLD_MS == check.deletion_ms()
+    check.on_answer(answer(NOW_MS))
+    check.on_answer(answer(UNSET))
+    clock.passed_ms = MONTH_MS
+    assert (NOW_MS + MONTH_MS, None) == (check.deletion_ms(), check.wrong_clock())
+    clock.error_ms = 180_000
+    assert (NOTHING_IS_OLD_MS, WrongClock(1, 180_000)) == (check.deletion_ms(), check.wrong_clock())
+
+
+@pytest.mark.parametrize("cluster", [{"brokers": 2}, {"version": 4}])
+def test_small_and_old_clusters_compare_nothing_but_an_image_from_before_the_start_proves_neither(cluster):
+    check = check_of(Clock(), **cluster)
+    assert (UNSET, NOW_MS) == (check.reading(), check.deletion_ms())
+    assert NOTHING_IS_OLD_MS == check_of(Clock(), is_registered=False, **cluster).deletion_ms()
+
+
+def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_the_majority():
+    clock = Clock()
+    check, clock.error_ms = check_of(clock), -MONTH_MS
+    cleaning = LogCleaning(None, directories=None, image=None, machine=THIS_MACHINE, clock_check=check)
+    log, lagging = (SimpleNamespace(config=LogConfig(min_compaction_lag_ms=lag_ms)) for lag_ms in (0, 1000))
+    assert cleaning._terms(log) is None
+    check.on_answer(answer(NOW_MS))
+    assert ((NOW_MS, False), None) == (cleaning._terms(log), cleaning._terms(lagging))
+    cleaning.close()
+
+
+async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majority_follows(tmp_path, monkeypatch):
+    monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(clock=MovedClock())))
+    async with RealCluster(tmp_path, 3, ["broker.heartbeat.interval.ms=50"]) as cluster:
+        by_time = await cluster.create("by-time", replicas=3, retention_ms="86400000")
+        by_size = await cluster.create("by-size", replicas=3, retention_bytes="0")
+        for topic in (by_time, by_size):
+            leader = cluster.leader(topic).node
+            batch = bytearray(build_batch([(None, b"x", (), leader.clock.wall_ms())]))
+            await leader.replica(topic.topic_id, 0).append(batch, acks=-1, timeout_ms=30_000)
+        wrong = cluster.leader(by_time).node
+        right = next(node for node in cluster.running_nodes if node is not wrong)
+        logs = [wrong.replica(topic.topic_id, 0).log for topic in (by_time, by_size)]
+        await until(lambda: all(log.high_watermark for log in logs) and wrong.clock_check.majority_ms())
+
+        wrong.clock.ahead_ms = MONTH_MS
+        wrong.apply_retention()
+        assert [0, 1] == [log.log_start_offset for log in logs]
+        reason = f"the clock of node {wrong.broker_id} is 30 days ahead of the majority's"
+        await until(lambda: all(reason in " ".join(node.health().reasons) for node in cluster.running_nodes))
+
+        right.clock.ahead_ms = MONTH_MS
+        await until(lambda: logs[0].log_start_offset == 1, "the retention that had to wait")
