@@ -16,6 +16,7 @@ from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import ClusterTroubles, WrongClock
 from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
 from tests import clusters
+from tests.api.http.real_groups import group_cluster
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.record_batch import build_batch
@@ -127,3 +128,16 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
 
         right.clock.ahead_ms = MONTH_MS
         await until(lambda: logs[0].log_start_offset == 1, "the retention that had to wait")
+
+
+async def test_offsets_expire_only_by_a_clock_that_is_right(tmp_path, monkeypatch):
+    monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(clock=MovedClock())))
+    async with group_cluster(tmp_path, size=1) as api:
+        await api.ready("t", 1)
+        await api.commit("g", {("t", 0): 0})
+        (node,) = api.cluster.running_nodes
+        node.clock.ahead_ms = MONTH_MS
+        for deletion_ms, kept in ((NOTHING_IS_OLD_MS, True), (node.clock.wall_ms(), False)):
+            monkeypatch.setattr(node.clock_check, "deletion_ms", lambda now_ms=deletion_ms: now_ms)
+            await node.groups.expire_offsets()
+            assert kept == any("g" in shard.groups for shard in node.groups._shards.values())
