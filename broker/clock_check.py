@@ -3,7 +3,7 @@
 The answer to a heartbeat has the time of the majority. The node carries that time on with its monotonic clock, and
 compares its wall clock with it at every deletion. So a jump between two heartbeats is seen at once, and a node whose
 clock is right goes on deleting while the quorum has no leader. The time of the majority is never stored: after a start
-the node deletes nothing by time until it has heard that time again.
+the node deletes nothing by time until an answer has that time again.
 
 Clocks are not compared with fewer than three nodes, nor before metadata version 5, when some nodes may send none.
 """
@@ -64,7 +64,7 @@ class ClockCheck:
         return wall_ms if majority_ms is not None and abs(wall_ms - majority_ms) <= APART_MS_MAX else NOTHING_IS_OLD_MS
 
     def majority_ms(self) -> int | None:
-        """The present time of the majority; None if this process has not heard it yet."""
+        """The present time of the majority; None if no answer to this process has had it yet."""
         at_zero_ms = self._majority_at_zero_ms
         return None if at_zero_ms is None else int(at_zero_ms + self._clock.monotonic_ms())
 

@@ -13,12 +13,12 @@ APART_MS_MAX: Final = 120_000
 """Far more than a heartbeat is under way, and little beside any usual retention."""
 READING_LASTS_MS: Final = 15_000
 CLOCKS_MIN: Final = 3
-"""Of two clocks that differ, nobody can tell which is wrong."""
+"""Two clocks that differ do not show which of them is wrong."""
 
 
 class Comparison(NamedTuple):
     majority_ms: int | None
-    """The wall time on which a majority agrees; None if there is none, or too few brokers were heard so far."""
+    """The wall time on which a majority agrees; None if there is none, or too few brokers have sent theirs."""
     wrong_clocks: tuple[WrongClock, ...]
 
 
@@ -33,14 +33,14 @@ class ClockComparison:
         self._readings[broker_id] = (wall_ms, now_ms)
 
     def compare(self, unfenced: Iterable[int], now_ms: int) -> Comparison:
-        """Find the time of the majority of the running brokers, which are those heard lately and the `unfenced`.
+        """Find the time of the majority of the running brokers, those with a recent reading and the `unfenced`.
 
-        The unfenced count before they are heard, or the first two brokers that reach a new controller would decide.
+        The unfenced count without a reading, or the first two brokers that reach a new controller would decide.
         """
         times_ms = {
-            broker_id: wall_ms + now_ms - heard_ms
-            for broker_id, (wall_ms, heard_ms) in self._readings.items()
-            if now_ms - heard_ms < READING_LASTS_MS
+            broker_id: wall_ms + now_ms - arrived_ms
+            for broker_id, (wall_ms, arrived_ms) in self._readings.items()
+            if now_ms - arrived_ms < READING_LASTS_MS
         }
         if len(times_ms) <= 1:
             return Comparison(None, ())
