@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from uuid import uuid4
 
 from tests.faults.everything import commands
-from tests.faults.everything.clients import QUEUE, Group
+from tests.faults.everything.clients import Group
 from tests.faults.everything.evidence import STATE, TOPICS
 from tests.faults.everything.world import AHEAD, GROUPS, World
 from tests.faults.harness import Cluster, Node
@@ -242,7 +242,6 @@ def restore_topic(world: World) -> None:
     topic = world.chance.choice(TOPICS)
     world.backups.complete()
     world.go_on()
-    world.pause(QUEUE, *GROUPS)
     world.delete_topics(topic)
     restore = ("restore", str(world.backups.url), "--topics", topic, "--checkpoint", str(world.backups.newest))
     with world.destructive("restore a topic"):
@@ -251,7 +250,6 @@ def restore_topic(world: World) -> None:
             world.backups.attempt_while_restoring(topic)
             world.advisor.complete(*restore, was_interrupted=True)
     world.store_topics()
-    world.resume(QUEUE, *GROUPS[:2])
 
 
 def keep_backups(world: World) -> None:

@@ -2,9 +2,21 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.faults.everything.recipes import RECIPES
+from tests.faults.everything.rounds import EverythingCampaign
 
 
 def test_the_page_names_every_recipe():
     page = (Path(__file__).parents[1] / "README.md").read_text(encoding="utf-8")
     assert [] == [name for name in RECIPES if f"`{name}`" not in page]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
+    campaign = EverythingCampaign(5, tmp_path, print, ("lost-majority",))
+    campaign.run(0)
+    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert campaign.counts["advice: kraft quorum recover --dry-run"] >= 1

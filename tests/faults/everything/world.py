@@ -216,7 +216,9 @@ class World:
 
     def delete_topics(self, *topics: str) -> None:
         """Of their records only those of the last survey must come back, since a checkpoint or a backup has them."""
-        self.pause(WRITERS)  # so that all their records are in the evidence
+        # The writers stop so that all their records are in the evidence. The readers stay stopped until `settle`,
+        # because the manual says to stop a group's members before its topic is restored.
+        self.pause(WRITERS, QUEUE, *GROUPS)
         self.advisor.complete("topic", "delete", *topics)
         removed = self._known_texts(topics) - texts_of(self.evidence.surveys[-1].logs)
         self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice=False))
@@ -238,7 +240,7 @@ class World:
         """Bring the cluster to health, survey it, and give every reader the time to get what it serves."""
         self._wait_for_success("backup")
         self.go_on()
-        self.resume(*SLEEPERS)
+        self.resume(QUEUE, *GROUPS)
         began_s, reader = time.monotonic(), LogReader(self.chance.choice(self.nodes))
         self.advisor.wait_for_service(reader.read_on, "every partition can be read to its end")
         ended_s = time.monotonic()
