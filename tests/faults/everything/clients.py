@@ -144,7 +144,9 @@ class Writers(ClientThreads):
 
     def _librdkafka(self, _: str, chance: random.Random) -> None:
         """A fatal error, such as a sequence that a shorter log does not expect, restarts the application."""
-        settings = {"enable.idempotence": True, "delivery.timeout.ms": DELIVERY_TIMEOUT_S * 1000}
+        # The delivery timeout must outlast every outage. After a timeout librdkafka takes a new epoch and sends its
+        # other open batches again, which no broker can recognise as repeats.
+        settings = {"enable.idempotence": True, "delivery.timeout.ms": 900_000}
         while not self._stopping.wait(THINK_S):
             producer = confluent_kafka.Producer(_connection(self._shared) | settings)
             try:
