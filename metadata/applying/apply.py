@@ -59,7 +59,13 @@ from metadata.commands import (
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import ACCESS_METADATA_VERSION, OPERATIONS_METADATA_VERSION, CommandId, Image
+from metadata.image import (
+    ACCESS_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+    CommandId,
+    Image,
+)
 from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
 
@@ -140,6 +146,10 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
         after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
     if command.first_voters_count:
         after = structs.replace(after, first_voters_count=command.first_voters_count)
+    if command.first_voters_count == 1 and command.version >= SAFEGUARDS_METADATA_VERSION:
+        # This may be the first node of a grown cluster that has lost its disk (V14). Its producers will go on in the
+        # older cluster, where a batch with an id that is in use there would pass for a retry and be dropped (S13).
+        after = history_entries.with_skipped_producer_ids(after)
     delta = Delta(
         metadata_version_changed=True,
         access_changed=access is not image.access,

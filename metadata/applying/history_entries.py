@@ -26,9 +26,14 @@ def begin_timeline(image: Image, index: int, command: BeginTimeline) -> ApplyRes
     """Also skip a random number of producer ids (S13). If all nodes come from a backup, none knows the ids that were
     given since; their producers may still run, and a leader would take a batch of one for a retry of another.
     """
-    skipped = command.timeline_id.int % SKIPPED_BLOCKS_MAX * PRODUCER_IDS_A_BLOCK
-    after = structs.replace(image, next_producer_id=image.next_producer_id + skipped)
-    return ApplyResult(with_timeline(after, command.timeline_id), NOTHING, Done(index=index))
+    after = with_skipped_producer_ids(with_timeline(image, command.timeline_id))
+    return ApplyResult(after, NOTHING, Done(index=index))
+
+
+def with_skipped_producer_ids(image: Image) -> Image:
+    """The image without a number of producer ids that is as random as the id of its last timeline."""
+    skipped = image.timelines[-1].timeline_id.int % SKIPPED_BLOCKS_MAX * PRODUCER_IDS_A_BLOCK
+    return structs.replace(image, next_producer_id=image.next_producer_id + skipped)
 
 
 def with_timeline(image: Image, timeline_id: UUID) -> Image:

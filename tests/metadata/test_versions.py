@@ -242,3 +242,15 @@ def test_the_secret_stays_and_no_cluster_is_without():
     assert str(SECRET)[2:-1] not in repr((command, world.image, world.history))
     world.restore()
     assert SECRET == world.image.access.secret
+
+
+def test_s13_two_clusters_that_one_voter_has_formed_give_different_producer_ids():
+    """The second may be a node that has lost its disk, whose producers later write to the first (V14)."""
+
+    def first_id(secret: bytes, *, voters: int, version: int = LATEST_METADATA_VERSION) -> int:
+        world = World(brokers=voters)
+        world.propose(SetMetadataVersion(expected_version=1, version=version, secret=secret, first_voters_count=voters))
+        return world.image.next_producer_id
+
+    assert 3 == len({0, first_id(b"a" * 16, voters=1), first_id(b"b" * 16, voters=1)})
+    assert 0 == first_id(b"a" * 16, voters=1, version=4), "release 0.2.0 applies this entry too"

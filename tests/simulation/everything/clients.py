@@ -46,13 +46,6 @@ class RouteWorker(Unhurried, HttpWorker):
 
 
 class Producer(Unhurried, IdempotentProducer):
-    async def _new_producer_id(self) -> int | None:
-        """A second cluster gives ids from 0 again, with which a batch could pass for a retry in the first one."""
-        producer_id = await super()._new_producer_id()
-        return (
-            None if self.cluster.has_second_cluster() and self.cluster.ledger.is_repeated(producer_id) else producer_id
-        )
-
     def _targets(self) -> list[Key]:
         return [key_of(partition) for partition in data_partitions(self.cluster)]
 

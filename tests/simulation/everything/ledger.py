@@ -88,7 +88,6 @@ class Ledger:
         self.trimmed_to = Counter[tuple[str, int]]()
         """By topic and partition: the operator has given up the records before this offset."""
         self._machines = machines
-        self._producer_ids = Counter[int | None]()
         self._eras = itertools.count(1)
         self._sent_in: dict[int, int | None] = {}
         self._acknowledged: set[Record] = set()
@@ -144,11 +143,7 @@ class Ledger:
             yield value
 
     def check_producer_id(self, producer_id: int) -> None:
-        """Only count it: an id that is given twice shows as a record that was acknowledged and is not there."""
-        self._producer_ids[producer_id] += 1
-
-    def is_repeated(self, producer_id: int | None) -> bool:
-        return self._producer_ids[producer_id] > 1
+        """Without effect: an id that is given twice shows as a record that was acknowledged and is not there."""
 
     def acknowledge(self, written: listings.Record) -> None:
         record = Record(self.names[written.key[0]], written.key[1], written.offset, written.value)
