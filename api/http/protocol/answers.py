@@ -76,6 +76,8 @@ class Error(Answer):
     offset: int | UnsetType = UNSET
     next_offset: int | UnsetType = UNSET
     """Where a reader can go on."""
+    cause: str | UnsetType = UNSET
+    """Why a batch that the disk has whole can't be read: it is `too_large` or `malformed`."""
     topic: str | UnsetType = UNSET
     partition: int | UnsetType = UNSET
     members_count: int | UnsetType = UNSET

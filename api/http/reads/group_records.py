@@ -8,6 +8,7 @@ from broker.groups.consumer_protocol import decode_assignment, decode_subscripti
 from broker.groups.group import CONSUMER
 from broker.groups.kind import KindRecord
 from broker.groups.kinds import read_kind_record
+from broker.groups.offsets import CommittedOffset
 from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_record
 from wire.codec import DecodeError
 from wire.record_batch import Record
@@ -28,7 +29,7 @@ def decode_group_record(record: Record) -> Record:
     value: dict[str, Any] | None
     if isinstance(known, OffsetRecord):
         key |= {"topic": known.partition.topic, "partition": known.partition.partition}
-        value = None if known.committed is None else known.committed._asdict()
+        value = None if known.committed is None else _offset(known.committed)
     else:
         value = None if known.value is None else _group(known.value)
     return record._replace(key=_encode(key), value=None if value is None else _encode(value))
@@ -72,3 +73,13 @@ def _member(member: MemberMetadata, *, is_consumer: bool) -> dict[str, Any]:
         "subscription": subscription,
         "assignment": assignment,
     }
+
+
+def _offset(committed: CommittedOffset) -> dict[str, Any]:
+    """The fields of a commit. Those that only a cut log or a mirrored topic has are left out unless they are set."""
+    fields = committed._asdict()
+    if committed.cut_epoch < 0:
+        del fields["cut_epoch"]
+    if not committed.is_own:
+        del fields["is_own"]
+    return fields

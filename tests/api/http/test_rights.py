@@ -194,6 +194,8 @@ async def test_an_anonymous_client_finds_what_everybody_may_see(world, route):
 @every_route
 @pytest.mark.parametrize("user", ["alice", "unknown"])
 async def test_a_wrong_password_is_refused(world, route, user):
+    if route.path.endswith("/records:acknowledge"):  # its receipt needs the topic, which another test may have deleted
+        await world.restore(route)
     answer = await world.ask(route, {"Authorization": aiohttp.encode_basic_auth(user, "wrong")})
     assert (401, "wrong user name or password") == (answer.status, answer.body["message"])
     assert answer.headers["WWW-Authenticate"].startswith("Basic ")

@@ -330,7 +330,7 @@ async def test_answered_and_cancelled_fetches_are_forgotten():
     fetched = world.set(follower=FOLLOWER)
     gone = world.fetch(fetched, max_wait_ms=60_000)
     gone.cancel()
-    await asyncio.gather(gone, return_exceptions=True)
+    await asyncio.wait([gone])  # unlike gather, from Python 3.12 on, it lets the future's callbacks run first
     fetched.close()
     assert not world.fetches._waiting
     world.replicas[0].append()
