@@ -242,6 +242,9 @@ class Group(ClientThreads):
             "group.protocol": self._protocol,
             "auto.offset.reset": "earliest",
             "auto.commit.interval.ms": 1000,
+            # By itself librdkafka stores the offset of every transaction marker that it takes from its queue, also
+            # while `close` drops the records before that marker. It would then commit a record that it never gave out.
+            "enable.auto.offset.store": False,
             "fetch.min.bytes": 10_000,  # two fetches a second, however many records there are
             "topic.metadata.refresh.interval.ms": 5000,
         }
@@ -259,6 +262,8 @@ class Group(ClientThreads):
             if (error := message.error()) is None:
                 partition, text = f"{message.topic()}-{message.partition()}", records.text_of(message.value())
                 self._shared.note_delivery(self._name, partition, message.offset(), text)
+                with contextlib.suppress(confluent_kafka.KafkaException):  # the partition was revoked meanwhile
+                    consumer.store_offsets(message)
                 continue
             self._shared.evidence.counts[f"a group got {error.name()}"] += 1
             if error.fatal() or error.code() == confluent_kafka.KafkaError._FATAL:
