@@ -4,10 +4,12 @@ import asyncio
 import itertools
 import subprocess
 import sys
+import threading
 from fnmatch import fnmatch
 from pathlib import Path
 
 from api.http.routes import STAGES
+from api.http.routing.dispatch import Dispatcher
 from api.kafka import registry
 from api.kafka.rights.guard import import_handler
 from broker.schemas.answers import ANSWERS
@@ -15,6 +17,7 @@ from broker.schemas.calls import COORDINATOR_CALLS
 from broker.schemas.coordinator import METHODS
 from cli.local.ports import free_ports
 from tests.api.http.real_groups import C, group_cluster
+from tests.waiting import until
 
 PROJECT = Path(__file__).resolve().parents[2]
 
@@ -120,3 +123,22 @@ async def test_the_first_requests_find_their_routes_also_if_they_arrive_together
         answers = await asyncio.gather(*(api("GET", path) for path in paths))
         assert [200, 404, 200, 200] * 3 == [answer.status for answer in answers]
         assert any("consumer-groups" in path for path in answers[2].body["paths"])
+
+
+async def test_requests_that_arrive_together_load_their_routes_in_one_thread(tmp_path, monkeypatch):
+    """Python 3.11 can crash if two threads build the same routes at once."""
+    loads, may_load = [], threading.Event()
+
+    def last_stage():
+        loads.append(may_load.wait(30))
+        return STAGES[-1]()
+
+    resolving, resolve = [], Dispatcher._resolve
+    monkeypatch.setattr("api.http.app.STAGES", (STAGES[0], last_stage))
+    async with group_cluster(tmp_path, size=1) as api:
+        monkeypatch.setattr(Dispatcher, "_resolve", lambda *arguments: resolving.append(1) or resolve(*arguments))
+        answers = asyncio.gather(*(api("GET", f"{C}/consumer-groups") for _ in range(5)))
+        await until(lambda: len(resolving) >= 5)
+        may_load.set()
+        assert [200] * 5 == [answer.status for answer in await answers]
+    assert [True] == loads

@@ -41,6 +41,7 @@ class Dispatcher:
         self._app = app
         self._router = new_router(app, stages[0]())
         self._later_stages = list(stages[1:])
+        self._loading: asyncio.Future[list[Route]] | None = None
         self._context = app[CONTEXT]
         self._answer = answer
         self._matches: dict[tuple[str, str], _Match] = {}
@@ -65,10 +66,15 @@ class Dispatcher:
 
     async def _resolve(self, request: NodeRequest) -> web.UrlMappingMatchInfo:
         while (match_info := await self._router.resolve(request)).http_exception is not None and self._later_stages:
-            stage = self._later_stages[0]
-            routes = await asyncio.get_running_loop().run_in_executor(None, stage)  # its imports would delay the loop
-            if stage in self._later_stages:  # else another request has loaded it meanwhile
-                self._later_stages.remove(stage)
+            # A thread loads the stage, because its imports would delay the loop. All requests share that one thread:
+            # Python 3.11 can crash when two threads read the annotations of a function for the first time at once.
+            if self._loading is None:
+                self._loading = asyncio.get_running_loop().run_in_executor(None, self._later_stages[0])
+            loading = self._loading
+            routes = await asyncio.shield(loading)
+            if loading is self._loading:  # else another request has taken this stage meanwhile
+                self._loading = None
+                del self._later_stages[0]
                 self._router = new_router(self._app, routes)
         return match_info
 
