@@ -141,7 +141,7 @@ class WrongClock(Struct, frozen=True):
     """A broker whose wall clock is minutes away from those of the majority (S20)."""
 
     broker_id: bounds.BrokerIdField
-    ahead_ms: int | None
+    ahead_ms: bounds.SignedInt64Field | None
     """Negative if the clock is behind. None if the clocks differ and no majority agrees, so that any may be wrong."""
 
 

@@ -54,5 +54,5 @@ async def test_a_broker_with_an_invalid_host_is_unreachable_and_no_bug_of_the_no
     async with group_cluster(tmp_path, size=1) as api:
         served = api.cluster.nodes[0]
         broker = structs.replace(served.node.image.brokers[1], http=Endpoint("empty..label", 1))
-        with pytest.raises(ApiError, match="broker 1 did not answer"):
+        with pytest.raises(ApiError, match=r"broker 1 at .* cannot be reached"):
             await served.http._app[CONTEXT].forwarder.get(broker, "/topics", timeout_s=30, as_node=True)

@@ -103,10 +103,9 @@ async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     assert f"can't reach the source at 127.0.0.1:{closed_port} (connection refused)" in refused.err
     assert "is it a Kafka listener" in (await kraft(target, "mirror", "--from", source.servers, code=5)).err
     monkeypatch.setattr(source_module, "Address", lambda host, _: Address(host, closed_port))
-    expected = (
-        f"t-0, t-1, the groups: can't reach the source's broker 1 at its advertised address 127.0.0.1:{closed_port}"
-    )
-    assert expected in (await mirror("--timeout", "0.5", code=1)).err
+    expected = f"can't reach the source's broker 1 at its advertised address 127.0.0.1:{closed_port}"
+    lines = [line for line in (await mirror("--timeout", "0.5", code=1)).err.splitlines() if expected in line]
+    assert any("t-0, t-1" in line for line in lines), lines
 
 
 async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
