@@ -104,8 +104,8 @@ async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     assert "is it a Kafka listener" in (await kraft(target, "mirror", "--from", source.servers, code=5)).err
     monkeypatch.setattr(source_module, "Address", lambda host, _: Address(host, closed_port))
     expected = f"can't reach the source's broker 1 at its advertised address 127.0.0.1:{closed_port}"
-    lines = [line for line in (await mirror("--timeout", "0.5", code=1)).err.splitlines() if expected in line]
-    assert any("t-0, t-1" in line for line in lines), lines
+    lines = [line for line in (await mirror("--timeout", "2", code=1)).err.splitlines() if expected in line]
+    assert all(any(subject in line for line in lines) for subject in ("t-0, t-1", "the groups")), "\n".join(lines)
 
 
 async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
