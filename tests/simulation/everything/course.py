@@ -54,6 +54,8 @@ class EverythingCourse(Course):
             await self._settle()
         self._clients.stop()
         await self._backups.check_all()
+        # The operator may just have followed advice. The other nodes learn of that with their next heartbeat.
+        await self._advice.until(self._cluster.is_well, "well in the end")
         await self._advice.insist("kraft status")
 
     async def _begin(self, *, is_stored_late: bool) -> None:
