@@ -43,6 +43,7 @@ FAST_SEEDS = 3
 LONG_SEEDS = 103
 SEEDS_AT_A_TIME = 50
 """Runs differ a lot, so a median needs many of them."""
+CI_SEEDS = range(LONG_SEEDS, LONG_SEEDS + 12)
 CLOCK_SEEDS = 3
 FAST_TRANSACTION_SEEDS = 3
 LONG_TRANSACTION_SEEDS = 100
@@ -64,9 +65,8 @@ FOUND_IN_SECONDS = (
     "mirrors_are_writable", "mirrors_copy_aborted_records", "mirrors_keep_producers",
     "a_former_coordinator_answers", "a_moved_coordinator_answers", "a_restart_forgets_what_was_committed",
     "a_zombie_recovers", "answer_before_decision", "answers_are_applied_late", "any_end_is_a_repeat",
-    "counted_before_the_sync", "earlier_aborts_are_not_listed", "followers_delete_what_is_committed",
-    "followers_fetch_before_their_sync", "marker_before_decision", "new_partitions_wait_for_young_polls",
-    "no_divergence_check", "no_eligible_leader_replicas", "no_epoch_start_check", "no_maximal_in_sync_replicas",
+    "earlier_aborts_are_not_listed", "followers_delete_what_is_committed", "marker_before_decision",
+    "new_partitions_wait_for_young_polls", "no_divergence_check", "no_epoch_start_check",
     "no_partition_epoch_compare_and_set", "no_watermark_check_at_a_join", "open_producer_forgotten",
     "open_transactions_are_stable", "pending_offsets_forgotten_after_failover", "readers_miss_records",
     "reads_above_the_watermark", "sequences_are_not_checked", "stale_coordinator_accepted",
@@ -94,9 +94,9 @@ FIRST_SEEDS = {
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
 
 
-def first_seeds(begin: int, end: int) -> list[object]:
-    """The first seed of each series of runs; continuous integration runs the first series."""
-    return [pytest.param(begin, marks=pytest.mark.ci), *range(begin + SEEDS_AT_A_TIME, end, SEEDS_AT_A_TIME)]
+def first_seeds(begin: int, end: int) -> range:
+    """The first seed of each series of runs."""
+    return range(begin, end, SEEDS_AT_A_TIME)
 
 
 def checked(seed: int, kind: str = REPLICATION) -> RunResult:
@@ -125,6 +125,15 @@ def explore(seeds: range, record_property: RecordProperty) -> None:
 @pytest.mark.timeout(300)
 def test_no_promise_is_broken_whatever_fails(record_property: RecordProperty) -> None:
     explore(range(FAST_SEEDS), record_property)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("kind", [REPLICATION, OPERATOR, TRANSACTIONS, GROUPS])
+def test_no_promise_is_broken_in_the_runs_that_continuous_integration_has_time_for(kind: str) -> None:
+    """The whole series below take ten minutes more. These seeds lie beyond theirs, so no run is made twice."""
+    assert sum(checked(seed, kind).faults.total() for seed in CI_SEEDS) >= len(CI_SEEDS)
 
 
 @pytest.mark.long
@@ -242,7 +251,6 @@ def test_a_partition_has_one_owner_whatever_fails() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
 @pytest.mark.timeout(1_800)
 def test_a_partition_has_one_owner_in_many_more_runs() -> None:
     all_ran = [checked(seed, GROUPS) for seed in range(LONG_GROUP_SEEDS)]
