@@ -1,7 +1,8 @@
 """Hands a partition to its preferred leader when the cluster has moved its replicas by itself.
 
-The leader does it, not the controller, so that it first answers the writes in progress: growth fails no write. If the
-leader restarts or the handover is refused, the controller's periodic election follows.
+The leader does it, not the controller, so that it first answers the writes in progress: growth fails no write. An
+election can lose a race with another change of its partition, such as the new minimum at the end of a growth, so it is
+tried a few times. If the leader restarts or all attempts fail, the controller's periodic election follows.
 """
 
 import asyncio
@@ -18,6 +19,7 @@ from metadata.image import Image
 
 GATHER_S: Final = 0.2
 """Moves end in bursts, and one election serves many partitions."""
+ATTEMPTS_MAX: Final = 5
 
 
 class PreferredHandover:
@@ -28,7 +30,8 @@ class PreferredHandover:
         self._reconciler = reconciler
         self._node = node
         self._moving: set[tuple[UUID, int]] = set()
-        self._moved: set[tuple[UUID, int]] = set()
+        self._attempts_left: dict[tuple[UUID, int], int] = {}
+        """The partitions whose move has ended, and that this broker may still have to hand over."""
         self._is_due = asyncio.Event()
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
@@ -38,7 +41,7 @@ class PreferredHandover:
             )
         if ended := {key for key in self._moving if not _is_moving(image, *key)}:
             self._moving -= ended
-            self._moved |= ended
+            self._attempts_left |= dict.fromkeys(ended, ATTEMPTS_MAX)
             self._is_due.set()
 
     async def run(self) -> None:
@@ -50,17 +53,21 @@ class PreferredHandover:
             if successors := self._successors():
                 moved = await self._handover.transfer(successors)
                 logger().info("leaderships handed to their preferred brokers", partitions=moved)
+            if self._attempts_left:
+                self._is_due.set()
 
     def _successors(self) -> dict[int | None, list[Replica]]:
-        image, moved, self._moved = self._node.image, self._moved, set()
+        """Begin an attempt: return the replicas to hand over, and forget the partitions that need no further one."""
+        image, due, self._attempts_left = self._node.image, self._attempts_left, {}
         successors: dict[int | None, list[Replica]] = {}
-        for key in sorted(moved):
+        for key, attempts_left in sorted(due.items()):
             replica, state = self._reconciler.replicas.get(key), image.partition(*key)
-            if replica is None or state is None or not replica.is_leader:
+            if state is None or state.leader != self._node.broker_id or state.leader == state.replicas[0]:
                 continue
-            preferred = state.replicas[0]
-            if preferred != state.leader and preferred in state.in_sync_replicas:
-                successors.setdefault(preferred, []).append(replica)
+            if attempts_left > 1:
+                self._attempts_left[key] = attempts_left - 1
+            if replica is not None and replica.is_leader and state.replicas[0] in state.in_sync_replicas:
+                successors.setdefault(state.replicas[0], []).append(replica)
         return successors
 
 
