@@ -148,6 +148,11 @@ class Flusher:
             elif now_ms - since_ms >= log.config.flush_ms:
                 self.request(log)
 
+    def unfinished_ms(self) -> float | None:
+        """How long the oldest sync that has not returned has taken so far; None if there is no such sync."""
+        began_ms = [job.began_ms for job in self._jobs if len(job.took_ms) < len(job.syncs)]
+        return self._now_ms() - min(began_ms) if began_ms else None
+
     def forget(self, log: SyncedLog) -> None:
         """Drop all requests of a closed log."""
         self._waiting.pop(log, None)
@@ -246,7 +251,7 @@ class Flusher:
 class _SyncJob:
     """Several syncs that one thread runs in turn."""
 
-    __slots__ = ("_job_ended", "_now_ms", "_post", "_sync_ended", "pending", "syncs", "took_ms")
+    __slots__ = ("_job_ended", "_now_ms", "_post", "_sync_ended", "began_ms", "pending", "syncs", "took_ms")
 
     def __init__(
         self,
@@ -260,6 +265,8 @@ class _SyncJob:
         self.syncs = syncs
         self.took_ms: list[float] = []
         """For each sync that has run."""
+        self.began_ms = now_ms()
+        """When the current sync began. The first one includes the wait for a thread, as its writers do."""
         self.pending: Job | None = None
         self._now_ms = now_ms
         self._post = post
@@ -289,9 +296,9 @@ class _SyncJob:
             self._post(partial(self._sync_ended, sync))
 
     def _run(self, sync: Sync) -> None:
-        began_ms = self._now_ms()
         sync.run()
-        self.took_ms.append(self._now_ms() - began_ms)
+        began_ms, self.began_ms = self.began_ms, self._now_ms()
+        self.took_ms.append(self.began_ms - began_ms)
 
     def wait(self) -> None:
         if self.pending is not None:

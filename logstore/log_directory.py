@@ -43,6 +43,7 @@ from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.segments.segments import Segments
 from logstore.set_aside import SET_ASIDE, expired_tails, free_path, set_aside_bytes
 from logstore.storage import TRANSIENT_ERRORS, Storage, parent_directory, replace_file
+from logstore.sync_probe import SyncProbe
 from wire.identifiers import uuid_to_text
 
 LOCK_FILE: Final = ".lock"
@@ -98,6 +99,7 @@ class LogDirectory:
         )
         self._checkpoints = CheckpointWriter(self._disk, self.logs, submit=flusher.submit, post=flusher.post)
         self.producer_expiry = ProducerExpiry(self._disk, self.logs, expiration_ms=producer_id_expiration_ms)
+        self._probe = SyncProbe(self._disk, self.defaults)
         flusher.on_job_ended = self._checkpoint_if_due
 
     @property
@@ -403,6 +405,15 @@ class LogDirectory:
         """Sync what `flush.ms` makes due and expire producers; call it once a second with a monotonic clock."""
         self._flusher.tick(now_ms)
         self.producer_expiry.tick(now_ms)
+
+    def unfinished_sync_ms(self) -> float | None:
+        """How long the oldest sync that has not returned has taken so far; None if there is no such sync."""
+        return self._flusher.unfinished_ms()
+
+    def probe(self) -> None:
+        """Begin a sync that only shows how fast the disk is. The flusher reports its time like that of any sync."""
+        if not self.is_offline:
+            self._flusher.request(self._probe)
 
     def run_retention(self, now_ms: int) -> int:
         """Apply retention to every log and to the cut tails; returns the bytes that the logs freed. Call it every few

@@ -25,6 +25,8 @@ class ProofFile:
         self.path = f"{directory}/{FILE_NAME}"
         self.unsynced_sequence = 0
         """The sequence number of the last write if no sync has covered it, else 0."""
+        self.content: bytes | None = None
+        """What this process has written last."""
         self._storage = storage
         self._handle = -1
         self._sequence = 0
@@ -51,6 +53,7 @@ class ProofFile:
         checked = (_HEADER.pack(sequence, len(content)) + content).ljust(SLOT_BYTES - _CRC.size, b"\0")
         write_fully(self._storage, self._handle, _CRC.pack(crc32c(checked)) + checked, sequence % 2 * SLOT_BYTES)
         self._sequence = self.unsynced_sequence = sequence
+        self.content = content
 
     def sync(self) -> None:
         """Make the last write durable."""

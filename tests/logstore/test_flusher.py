@@ -226,7 +226,7 @@ def test_a_checkpoint_is_written_after_checkpoint_bytes():
 
 
 def test_the_time_of_each_sync_is_reported_on_the_owner_s_thread():
-    ticks, took = iter([100.0, 107.5, 200.0, 201.0]), []
+    ticks, took = iter([100.0, 107.0, 107.5, 108.0]), []
     tasks, posted = [], []
     flusher = Flusher(
         submit=tasks.append, post=posted.append, on_failure=pytest.fail, now_ms=ticks.__next__, on_synced=took.append
@@ -274,3 +274,23 @@ def test_a_job_gives_the_disk_all_logs_first_and_posts_early_only_after_slow_syn
     assert [0, *["writeback"] * 3, *durable] == steps, "the first log is alone, the others share a job"
     assert [1] * 4 == [log.durable_end_offset for log in logs]
     directory.close()
+
+
+def test_a_probe_is_timed_like_a_sync_and_one_that_has_not_returned_shows_its_age():
+    tasks, posted, took, now_ms = [], [], [], [0.0]
+    flusher = Flusher(
+        submit=tasks.append, post=posted.append, on_failure=pytest.fail, now_ms=lambda: now_ms[0], on_synced=took.append
+    )
+    directory = LogDirectory("data", storage=SimulatedStorage(), flusher=flusher)
+    directory.open(None)
+    directory.open_proof()
+    directory.store_proof(b"proof", syncs=True)
+    assert directory.unfinished_sync_ms() is None
+    directory.probe()
+    now_ms[0] = 700.0
+    assert 700.0 == directory.unfinished_sync_ms()
+    tasks.pop()()
+    now_ms[0] = 9000.0
+    assert directory.unfinished_sync_ms() is None, "the disk is not to blame for an owner that is busy"
+    posted.pop()()
+    assert ([700.0], b"proof") == (took, directory.open_proof())
