@@ -66,7 +66,7 @@ from metadata.access.access_state import AccessControl
 from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.deciding.controller import Controller
 from metadata.deciding.elections import next_leader
-from metadata.image import Broker, CommandId, Endpoint, Image, Topic
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Broker, CommandId, Endpoint, Image, Topic
 from metadata.keeping import keeping_settings
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from wire.errors import ErrorCode, RefusedError
@@ -443,6 +443,7 @@ class Node:
             tls=lambda: self.replication_tls,
             secret=lambda: self.image.access.secret,
             bounds=self.config.fetching,
+            may_idle=lambda: self.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION,
             has_producers=lambda replica, leader_id: self.remote.has_producers(replica, leader_id),  # noqa: PLW0108 - later
         )
 

@@ -136,7 +136,8 @@ class FetchingSettings:
 
     max_wait_ms: int = setting(
         "replica.fetch.wait.max.ms", Integer(1, 60_000), 500,
-        "How long a leader waits for `replica.fetch.min.bytes` before it answers a follower.",
+        "How long a leader waits for `replica.fetch.min.bytes` before it answers a follower. An idle follower waits "
+        "for up to 5 s, and the leader wakes it at any change.",
     )
     min_bytes: int = setting(
         "replica.fetch.min.bytes", Integer(0, MAX_INT32), 1,

@@ -67,13 +67,7 @@ class FetchMetadata(NamedTuple):
 def has_changed(partition: FetchedPartition, answered: FetchResult) -> bool:
     """Whether an incremental answer must include this partition."""
     found = answered.fetched
-    return (
-        found is None
-        or found.diverging is not None
-        or len(found.slice.data) > 0
-        or found.high_watermark != partition.sent_high_watermark
-        or found.log_start_offset != partition.sent_log_start_offset
-    )
+    return found is None or found.diverging is not None or len(found.slice.data) > 0 or partition.is_behind(found)
 
 
 def note_sent(partition: FetchedPartition, answered: FetchResult) -> None:

@@ -10,7 +10,9 @@ session or a wait outlives the ACLs that allowed it. Invariants:
 - if any partition has records, the answer has at least one batch, whatever `max_bytes` says, so clients make progress;
 - a partition is skipped only if nothing has happened since its last read. All are read at least every `read_all_s`,
   since some changes have no event (retention moves the log start);
-- a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch.
+- a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch;
+- the long wait of an idle follower delays nothing. It ends at any change of a partition, with or without records, and
+  when all partitions are due to be read. So the leader hears of each as often as from a busy follower.
 """
 
 import asyncio
@@ -21,9 +23,9 @@ from uuid import UUID
 from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
-from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
+from broker.fetches.fetch_values import IDLE_WAIT_MS, FetchBounds, FetchResult, Follower, ReadPosition
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
-from broker.replication.replica import Replica
+from broker.replication.replica import Fetched, Replica
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
@@ -31,6 +33,8 @@ T = TypeVar("T")
 TopicKey = UUID | str
 """The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
 READ_ALL_S: Final = 5.0
+IDLE_WAIT_S_MIN: Final = 0.1
+"""Keeps an idle follower from spinning if `replica.lag.time.max.ms` makes `read_all_s` tiny."""
 READ_AT_ONCE: Final = 250
 READ_AGAIN_S: Final = 0.005
 """Delay between reads of a fetch that waits longer than this for many bytes, since each reads all records again."""
@@ -58,6 +62,12 @@ class FetchedPartition:
         self.sent_high_watermark = -1
         self.sent_log_start_offset = -1
 
+    def is_behind(self, fetched: Fetched) -> bool:
+        """Whether the client has yet to be sent this high watermark or log start."""
+        return (
+            fetched.high_watermark != self.sent_high_watermark or fetched.log_start_offset != self.sent_log_start_offset
+        )
+
     def on_change(self) -> None:
         """Something changed that a waiting fetch must read."""
         self.on_quiet_change()
@@ -65,8 +75,11 @@ class FetchedPartition:
             self._fetch_set.waiting.on_change()
 
     def on_quiet_change(self) -> None:
-        """Something changed that can wait for the next answer."""
+        """Something changed that can wait for the next answer, unless that is seconds away."""
         self._fetch_set.unread.setdefault(self)
+        waiting = self._fetch_set.waiting
+        if waiting is not None and waiting.is_idle:
+            waiting.end_soon()
 
 
 class FetchSet:
@@ -101,6 +114,11 @@ class FetchSet:
     @property
     def topics(self) -> Iterable[TopicKey]:
         return self._topics
+
+    @property
+    def is_follower_session(self) -> bool:
+        """Whether a follower keeps this set between its requests; ask before a fetch waits, which watches it too."""
+        return self.follower is not None and self._is_watching
 
     def add(self, topic: TopicKey, positions: Iterable[tuple[int, ReadPosition]]) -> None:
         """Fetch these partitions, or continue them at new positions."""
@@ -249,7 +267,12 @@ class PartitionFetches:
             reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync)
         ):
             return respond(reading.answers)
-        return _WaitingFetch(self._loop, reading, respond, self._waiting).future
+        wait_s = bounds.max_wait_ms / 1000
+        is_idle = bounds.max_wait_ms >= IDLE_WAIT_MS and bounds.min_bytes == 1 and fetched.is_follower_session
+        if is_idle:
+            # Only a request shows that the follower lives, so the next one must come when the full read is due.
+            wait_s = min(wait_s, max(fetched.read_all_at_s + self._read_all_s - now_s, IDLE_WAIT_S_MIN))
+        return _WaitingFetch(self._loop, reading, respond, self._waiting, wait_s=wait_s, is_idle=is_idle).future
 
     def check_rights(self, sessions: Iterable[FetchSet]) -> None:
         """Refuse what the consumers of sessions and of waiting fetches may no longer read since the latest change."""
@@ -368,6 +391,15 @@ class _Reading:
             and not (self.fetched.committed_only and replica.last_stable_offset < replica.high_watermark)
         )
 
+    @property
+    def has_new_offsets(self) -> bool:
+        """Whether a high watermark or a log start is new to the client."""
+        for partition, answered in self.answers.items():
+            fetched = answered.fetched
+            if fetched is not None and partition.is_behind(fetched):
+                return True
+        return False
+
     def read(self) -> None:
         """Read the partitions that may have changed, or the next of them, and replace their earlier results."""
         fetched, answers, max_bytes = self.fetched, self.answers, self.bounds.max_bytes
@@ -426,6 +458,7 @@ class _WaitingFetch:
         "_timer",
         "_waiting",
         "future",
+        "is_idle",
     )
 
     def __init__(
@@ -434,14 +467,19 @@ class _WaitingFetch:
         reading: _Reading,
         respond: Callable[[Answers], object],
         waiting: "dict[_WaitingFetch, None]",
+        *,
+        wait_s: float,
+        is_idle: bool,
     ) -> None:
+        self.is_idle = is_idle
+        """Whether this is the long wait of a follower that has nothing to copy."""
         self._loop = loop
         self._reading = reading
         self._respond = respond
         self._waiting = waiting
         self._again: asyncio.Handle | None = None
         self._has_changed = self._is_over = self._is_late = False
-        self._timer = loop.call_later(reading.bounds.max_wait_ms / 1000, self._on_deadline)
+        self._timer = loop.call_later(wait_s, self._on_deadline)
         self.future: asyncio.Future[Any] = loop.create_future()
         self.future.add_done_callback(self._on_done)
         waiting[self] = None
@@ -449,6 +487,8 @@ class _WaitingFetch:
         reading.fetched.watch()
         if reading.rest:
             self._again = loop.call_soon(self._read_again)
+        elif is_idle and reading.has_new_offsets:
+            self.end_soon()
 
     @property
     def fetched(self) -> FetchSet:
@@ -459,6 +499,11 @@ class _WaitingFetch:
         if not self.future.done():
             self._reading.read()
             self._answer()
+
+    def end_soon(self) -> None:
+        """Answer at the next turn of the loop, also without records."""
+        self._is_over = True
+        self.on_change()
 
     def _on_deadline(self) -> None:
         self._is_over = True
@@ -486,7 +531,11 @@ class _WaitingFetch:
         reading.read()
         if reading.rest:
             self._again = self._loop.call_soon(self._read_again)
-        elif reading.is_enough or (self._is_over and not reading.lacks_own_sync):
+        elif (
+            reading.is_enough
+            or (self._is_over and not reading.lacks_own_sync)
+            or (self.is_idle and reading.has_new_offsets)
+        ):
             self._answer()
         else:
             if self._is_over and not self._is_late:

@@ -29,5 +29,7 @@ class FetchSettings:
     bounds: FetchingSettings
     has_producers: Callable[[Replica, int], bool] = lambda _replica, _leader_id: True
     """Whether an empty tiered log knows the producers before its start; if not, the leader is asked for them (S13)."""
+    may_idle: Callable[[], bool] = lambda: False
+    """Whether all leaders end a wait of `IDLE_WAIT_MS` when they should. Those before metadata version 5 do not."""
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

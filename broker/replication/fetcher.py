@@ -5,6 +5,9 @@ synced, and the next Fetch acknowledges them. The pure core (`follower.py`) deci
 - S2: the fetch offset is a durable end; a partition with unsynced records is not fetched.
 - S11: only the answer to the request in flight is used; follow, unfollow and a new connection make it stale.
 - A partition with an error, or a fenced or throttled one, does not delay the others.
+
+After an empty answer the next fetch waits for seconds, because each pair of brokers repeats it for as long as the
+cluster is idle. The leader ends that wait when something changes there, and this fetcher when something changes here.
 """
 
 import asyncio
@@ -15,6 +18,7 @@ from typing import Final
 from uuid import UUID  # noqa: TC003 - one place for imports, as everywhere
 
 from broker.event_log import logger
+from broker.fetches.fetch_values import IDLE_WAIT_MS
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetch_session import FetchSession, Key, SessionRequest
 from broker.replication.fetch_settings import FetchSettings
@@ -133,6 +137,8 @@ class LeaderFetcher:
         self._failures = 0
         self._reconnects_at_once = False
         self._poll_check: asyncio.TimerHandle | None = None
+        self._was_answer_empty = False
+        self._idle_poll_end: asyncio.TimerHandle | None = None
         self._is_known = False
         self._log = logger(leader_id=leader_id)
 
@@ -171,6 +177,11 @@ class LeaderFetcher:
             self._session.drop(key)
             self._due.pop(key, None)
             self._mark_synced(key)
+            is_polling = self._connection is not None and self._connection.is_waiting
+            if is_polling and self._was_answer_empty and self._idle_poll_end is None:
+                # A leader that has lost the controller learns only from the next request that it is replaced (S7).
+                # Any other leader ends the poll by itself, so it gets the time of a usual poll for that.
+                self._idle_poll_end = self._loop.call_later(self._settings.bounds.max_wait_ms / 1000, self._reconnect)
 
     # ---- fetching
 
@@ -209,6 +220,7 @@ class LeaderFetcher:
                 await self._round(connection)
         finally:
             self._connection = None
+            self._end_idling()
             connection.close()
 
     async def _round(self, connection: LeaderConnection) -> None:
@@ -218,9 +230,10 @@ class LeaderFetcher:
             ApiKey.FETCH,
             FETCH_VERSION,
             self._request(self._session.next_request()),
-            timeout_s=(self._settings.bounds.max_wait_ms + self._settings.bounds.answer_timeout_ms) / 1000,
+            timeout_s=(self._poll_ms() + self._settings.bounds.answer_timeout_ms) / 1000,
         )
         assert isinstance(answer, FetchResponse), answer
+        self._end_idling()
         if answer.error_code in SESSION_ERRORS:
             self._session.reset()
             return
@@ -231,6 +244,7 @@ class LeaderFetcher:
             self._log.info("following leader", partitions=len(self._followed))
         self._failures = 0
         self._session.on_answer(answer.session_id)
+        self._was_answer_empty = not answer.responses
         await self._apply(answer)
 
     async def _apply(self, answer: FetchResponse) -> None:
@@ -453,9 +467,20 @@ class LeaderFetcher:
         """How long the leader may delay its answer: less if a waiting partition is due sooner."""
         next_s = self._next_s()
         if next_s is None:
-            return self._settings.bounds.max_wait_ms
+            return self._poll_ms()
         left_ms = int((next_s - self._loop.time()) * 1000) + 1
-        return min(self._settings.bounds.max_wait_ms, max(1, left_ms))
+        return min(self._poll_ms(), max(1, left_ms))
+
+    def _poll_ms(self) -> int:
+        """How long a fetch may wait for records: long only if there is nothing else to do.
+
+        An answer with records is followed by a new high watermark, which comes at the end of the next wait. A full disk
+        is looked at once in each round. And records that are fewer than `replica.fetch.min.bytes` end no wait.
+        """
+        bounds = self._settings.bounds
+        if self._was_answer_empty and not self._full and bounds.min_bytes == 1 and self._settings.may_idle():
+            return max(bounds.max_wait_ms, IDLE_WAIT_MS)
+        return bounds.max_wait_ms
 
     # ---- waiting
 
@@ -464,14 +489,25 @@ class LeaderFetcher:
         poll ends. A new request may be answered soon, so it is checked again later.
         """
         connection = self._connection
-        if connection is None or not connection.waiting_s or not self._due or self._poll_check is not None:
+        if connection is None or not connection.is_waiting or not self._due or self._poll_check is not None:
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:
             self._poll_check = self._loop.call_later(young_s, self._check_poll)
         else:
+            self._reconnect()
+
+    def _reconnect(self) -> None:
+        """End the request in flight. The leader sees no death, since the next one comes long before it gives up."""
+        if self._connection is not None and self._connection.is_waiting:
             self._reconnects_at_once = True
-            connection.close()
+            self._connection.close()
+
+    def _end_idling(self) -> None:
+        self._was_answer_empty = False
+        if self._idle_poll_end is not None:
+            self._idle_poll_end.cancel()
+            self._idle_poll_end = None
 
     def _check_poll(self) -> None:
         self._poll_check = None

@@ -30,7 +30,7 @@ FOLLOWER_AWAY_MS: Final = 1_000
 FOLLOWER_GONE_MS: Final = 2_000
 """An in-sync replica leaves this long after its connection has ended; `replica.lag.time.max.ms` is for slow ones."""
 FOLLOWER_SILENT_MS: Final = 6_500
-"""A follower without a fetch session is silent after this long: sessions read all partitions every 5 s."""
+"""A follower is silent after this long: a session reads all partitions every 5 s, also that of an idle follower."""
 
 EpochInService = Callable[[int], int | None]
 """The epoch of a broker that is registered and in service; None for others."""

@@ -42,6 +42,11 @@ class LeaderConnection(asyncio.BufferedProtocol):
         """When to try the next login; None once this connection has logged in."""
 
     @property
+    def is_waiting(self) -> bool:
+        """Whether a request is in flight. `waiting_s` can't say so: it is 0 until the loop's clock ticks."""
+        return self._in_flight is not None
+
+    @property
     def waiting_s(self) -> float:
         """How long the request in flight has waited for its answer; 0 if there is none."""
         return 0.0 if self._in_flight is None else self._loop.time() - self._sent_s

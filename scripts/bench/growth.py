@@ -5,6 +5,7 @@ of the command until every partition has three replicas in sync.
 Handover: the quorum's leader gets SIGTERM. The time counts, by the nodes' logs, from its resignation as the active
 controller until another node is the active controller.
 Idle: the CPU time of 12 nodes, with `--against PATH` beside those of another checkout, at the same time.
+Partitions: the CPU time of 30 idle nodes with 10,000 partitions of three replicas. They need 2.5 GB of memory.
 """
 
 import json
@@ -18,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.failover import PARTITIONS, TOPIC, SteadyProducer, wait_in_sync
-from scripts.bench.nodes import KRAFT, Node, cluster
-from scripts.bench.raw_http import expect
+from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
+from scripts.bench.raw_http import create_topic, expect
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 
@@ -28,6 +29,11 @@ HANDOVER_MS_MAX: Final = 100
 IDLE_RATIO_MAX: Final = 1.1
 IDLE_NODES: Final = 12
 SETTLED_S: Final = 10.0
+LARGE_NODES: Final = 30
+LARGE_TOPICS: Final = 10
+TOPIC_PARTITIONS: Final = 1000
+LARGE_CORES_MAX: Final = 0.5
+UNDER_REPLICATED: Final = "kafka_server_replicamanager_underreplicatedpartitions"
 
 
 def growth(directory: str | None) -> dict[str, object]:
@@ -97,12 +103,41 @@ def idle(directory: str | None, against: Path | None, seconds: float) -> dict[st
     return row
 
 
+def idle_with_partitions(directory: str | None, seconds: float) -> dict[str, object]:
+    with cluster(LARGE_NODES, directory=directory) as made:
+        for number in range(LARGE_TOPICS):
+            with made.nodes[0].connect() as connection:
+                create_topic(connection, f"idle-{number}", TOPIC_PARTITIONS, 3)
+        time.sleep(SETTLED_S)
+        before_s = sum(map(Node.cpu_seconds, made.nodes))
+        time.sleep(seconds)
+        cores = (sum(map(Node.cpu_seconds, made.nodes)) - before_s) / seconds
+        return {
+            "nodes": LARGE_NODES,
+            "partitions": LARGE_TOPICS * TOPIC_PARTITIONS,
+            "memory MiB": sum(map(Node.rss_bytes, made.nodes)) >> 20,
+            "under-replicated": _under_replicated(made),  # followers that have given up would be idle too
+            "cores": cores,
+            "bound": bound(cores, at_most=LARGE_CORES_MAX),
+        }
+
+
+def _under_replicated(made: Cluster) -> int:
+    count = 0
+    for node in made.nodes:
+        with node.connect() as connection:
+            lines = bytes(expect(connection.get("/metrics"), 200).body).decode().splitlines()
+        (line,) = (line for line in lines if line.startswith(UNDER_REPLICATED))
+        count += int(line.rpartition(" ")[2])
+    return count
+
+
 def main() -> None:
     options = parser(__doc__ or "")
     options.add_argument("--rounds", type=int, default=5, help="of the handover")
     options.add_argument("--seconds", type=float, default=30.0, help="for which idle nodes are measured")
     options.add_argument("--against", type=Path, metavar="PATH", help="another checkout with its own .venv")
-    options.add_argument("--only", choices=("growth", "handover", "idle"))
+    options.add_argument("--only", choices=("growth", "handover", "idle", "partitions"))
     chosen = options.parse_args()
     if chosen.only in (None, "growth"):
         show("from one node to three", [growth(chosen.directory)], as_json=chosen.json)
@@ -110,6 +145,9 @@ def main() -> None:
         show("a clean stop of the quorum's leader", [handover(chosen.directory, chosen.rounds)], as_json=chosen.json)
     if chosen.only in (None, "idle"):
         show("an idle cluster", [idle(chosen.directory, chosen.against, chosen.seconds)], as_json=chosen.json)
+    if chosen.only in (None, "partitions"):
+        row = idle_with_partitions(chosen.directory, chosen.seconds)
+        show("an idle cluster with many partitions", [row], as_json=chosen.json)
 
 
 if __name__ == "__main__":

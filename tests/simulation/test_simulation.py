@@ -246,6 +246,11 @@ def test_the_last_stable_offset_moves_on_within_ten_seconds_of_one_failure(failu
 @pytest.mark.timeout(300)
 def test_a_partition_has_one_owner_whatever_fails() -> None:
     drawn = sum((checked(seed, GROUPS).outcomes for seed in FAST_GROUP_SEEDS), Counter[str]())
+    # Which seeds convert a group changes with every change of the nodes' timing.
+    for seed in range(max(FAST_GROUP_SEEDS) + 1, max(FAST_GROUP_SEEDS) + 20):
+        if drawn["conversions from classic"]:
+            break
+        drawn += checked(seed, GROUPS).outcomes
     assert drawn["moves"] >= 10
     assert drawn["conversions from classic"]
 
