@@ -30,6 +30,7 @@ from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
 from broker.controller.controller_settings import controller_settings_of
 from broker.controller.damage_reports import DamageReports
+from broker.controller.failover import Failover
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.controller.registration import Registration
@@ -58,6 +59,7 @@ from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.replication.unserved_clients import UnservedClients
 from broker.traffic_history import TrafficHistory
+from kraft.background.backoff import Alarm
 from kraft.background.tasks import Tasks
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
@@ -115,6 +117,8 @@ class Node:
         """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
         self._cluster_image = ClusterImage(identity.cluster_id, post=self.loop.call_soon_threadsafe, on_bug=self.fail)
         self.quorum: MetadataQuorum = machine.quorum_for(config, identity, formation, self._cluster_image)
+        self.leader_changes = Alarm()
+        self.failover = Failover(self)
         self.audit = Audit(now_s=self.loop.time, call_later=self.loop.call_later)
         self.authorizer = self._new_authorizer()
         self.quota_usage = QuotaUsage(config.quotas, self.clock)
@@ -201,6 +205,7 @@ class Node:
             Part("schemas", schemas.on_image_change, close=schemas.close),
             Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
+            Part("failover", self.failover.on_image_change),
             Part("traffic history", run=self.traffic.run),
         ]
         if config.auto_leader_rebalance_enable:

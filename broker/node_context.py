@@ -21,6 +21,7 @@ from broker.metrics import BrokerCounts
 from broker.place.node_place import Place
 from broker.replication.replica import Replica
 from broker.replication.unserved_clients import UnservedClients
+from kraft.background.backoff import Alarm
 from kraft.background.tasks import Tasks
 from kraft.quorum import MetadataQuorum
 from metadata.answers import AdminAnswer
@@ -42,6 +43,8 @@ class NodeContext(Protocol):
     tasks: Tasks
     purgatory: AsyncPurgatory
     quorum: MetadataQuorum
+    leader_changes: Alarm
+    """Rings after each image with changed brokers or partitions. Loops that look for a leader pause on it."""
     counts: BrokerCounts
     unserved: UnservedClients
     replication_tls: ssl.SSLContext | None

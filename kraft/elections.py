@@ -4,7 +4,8 @@ Invariants
 - A voter raises its term only after a majority granted its pre-vote: they have no leader, and their logs are not ahead
   (Raft thesis 9.6). So a voter that was disconnected does not depose the leader when it returns.
 - A voter ignores candidates for the minimum election timeout after contact with a leader, and so does a leader in
-  contact with a majority (thesis 4.2.3).
+  contact with a majority (thesis 4.2.3). The exception is a leader with the sign of death (peers/deaths.py). A false
+  sign at a minority deposes no leader, because the other voters still refuse the pre-vote (L3).
 - A candidate counts a vote once per term, and only that of a voter of its own set with that set's directory. Only such
   a voter campaigns.
 - V6: once the voters are in the log, a node votes whatever its own set says, which may be older than the candidate's.
@@ -16,13 +17,14 @@ Invariants
 """
 
 import math
+from collections.abc import Collection
 from typing import Any
 
 from kraft.files.journal import DurableJournal
 from kraft.pinned_syncobj import CANDIDATE, FOLLOWER, LEADER, PinnedSyncObj
 from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage
-from kraft.voter_set import VoterSet
+from kraft.voter_set import VoterSet, VoterSets
 from kraft.voters import Voter
 
 PATIENT_ROUNDS = 3
@@ -30,13 +32,18 @@ PATIENT_ROUNDS = 3
 OBSERVER_HEARTBEAT_S = 1.0
 OBSERVER_TIMEOUT_S = 3.0
 """An observer forgets a leader that is silent for this long."""
+TURN_S = 0.05
+"""After the death of a leader the voters campaign in the order of their ids, this far apart, so that no vote splits."""
+REPEAT_S = 0.1
+"""Then they repeat a pre-vote after this time, since the other voters may not have seen the sign at the first one."""
 
 
 class Elections(PinnedSyncObj):
-    """A subclass sets `config`, `journal` and `voters` before it calls the constructor."""
+    """A subclass sets `config`, `journal`, `voter_sets` and `voters` before it calls the constructor."""
 
     config: QuorumConfig
     journal: DurableJournal
+    voter_sets: VoterSets
     voters: VoterSet
     """The set that counts. Any thread may read it."""
 
@@ -49,6 +56,8 @@ class Elections(PinnedSyncObj):
         self._has_won_pre_vote = False
         self._votes: tuple[int, set[int]] = (0, set())
         self._resigned_term = -1
+        self._hurries_until = -math.inf
+        """Set by the sign of the leader's death, and reset by the next message of a leader."""
         self.may_campaign = True
         """False while the driver still asks the other nodes whether this quorum was replaced by a recovery."""
 
@@ -76,7 +85,7 @@ class Elections(PinnedSyncObj):
         now = self.now()
         if self.state == LEADER or now < self.campaign_at or self._has_won_pre_vote:
             return
-        self.campaign_at = now + self._patience_s()
+        self.campaign_at = now + (REPEAT_S if now < self._hurries_until else self._patience_s())
         self.leader = None
         if not (self.has_committed_directory and self.may_campaign):
             return
@@ -90,6 +99,20 @@ class Elections(PinnedSyncObj):
     def _patience_s(self) -> float:
         """How long this node waits for its leader's next message."""
         return self.election_timeout_s() if self.is_voter else OBSERVER_TIMEOUT_S
+
+    def on_deaths(self, dead_ids: Collection[int]) -> None:
+        """If the leader has the sign of death, give it up and campaign without the election timeout.
+
+        Not before the voters are in the log: until then `Core.contradicts_observer` relies on the leader's lease.
+        """
+        leader = self.leader
+        if leader is None or leader.id not in dead_ids or not self.voter_sets.applied.is_logged:
+            return
+        self.leader = None
+        if self.is_voter and not self._has_won_pre_vote:
+            turn = sum(node_id < self.config.node_id and node_id not in dead_ids for node_id in self.voters.members)
+            self.campaign_at = min(self.campaign_at, self.now() + turn * TURN_S)
+            self._hurries_until = self.now() + self.config.election_timeout_max_s
 
     def hasten_first_election(self) -> None:
         """Let the voter with the smallest id campaign as soon as it has links to a majority of a new cluster.
@@ -124,15 +147,16 @@ class Elections(PinnedSyncObj):
 
     def has_leader_contact(self) -> bool:
         """Whether this node had contact with the leader, or as the leader with a majority, within the minimum election
-        timeout.
+        timeout. A leader does not count a voter whose link is closed, since that voter may take it for dead.
         """
         since = self.now() - self.config.election_timeout_min_s
         if self._resigned_term == self.current_term:
             return False
         if self.state == LEADER:
             voters, contacts = self.voters, self.last_response_at.copy()
-            return voters.is_majority(1 + sum(at > since and one.id in voters.members for one, at in contacts.items()))
-        return self.leader_contact_at > since
+            loyal = (voter for voter, at in contacts.items() if at > since and voter in self.connected)
+            return voters.is_majority(1 + sum(voter.id in voters.members for voter in loyal))
+        return self.leader_contact_at > since and self._hurries_until == -math.inf
 
     def leader_silent_ms(self) -> int:
         """Time since the last message of a leader; 0 if there was none."""
@@ -157,6 +181,7 @@ class Elections(PinnedSyncObj):
             self.become_follower()
         self.leader = voter
         self._patient_rounds = 0
+        self._hurries_until = -math.inf
         self.leader_contact_at = self.now()
         self.campaign_at = self.leader_contact_at + self._patience_s()
         self._pre_votes = None
@@ -196,10 +221,18 @@ class Elections(PinnedSyncObj):
             and not self.has_leader_contact()
             and self._may_vote_for(voter, message)
         )
+        if granted and self.now() < self._hurries_until and not self._has_won_pre_vote:
+            self._make_way_for(voter)
         answer = {"type": "response_pre_vote", "term": self.current_term}
         if not granted and self.has_committed_directory:
             answer |= {"commit_index": self.committed, "last_log_term": self.journal.last_term}
         self.links.send(voter, answer | {"campaign_term": message["term"], "granted": granted})
+
+    def _make_way_for(self, candidate: Voter) -> None:
+        """Give the candidate time to win. If two pre-votes have crossed, the voter with the larger id withdraws."""
+        self.campaign_at = max(self.campaign_at, self.now() + REPEAT_S + TURN_S)
+        if candidate.id < self.config.node_id:
+            self._pre_votes = None
 
     def on_response_pre_vote(self, voter: Voter, message: RaftMessage) -> None:
         if message["term"] > self.current_term:

@@ -8,7 +8,7 @@ was appended. After `OutcomeUnknown` the command may be committed. A leader may 
 `barrier()`.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 from uuid import UUID
 
@@ -35,6 +35,8 @@ class MetadataQuorum(Protocol):
     def is_followed(self) -> bool:
         """Whether this node leads and a majority had contact with it within the minimum election timeout, so that they
         ignore every candidate.
+
+        This is no proof: voters that take this node for dead elect another one sooner (S23). A `barrier` is one.
         """
 
     @property
@@ -56,6 +58,10 @@ class MetadataQuorum(Protocol):
     @property
     def connected_ids(self) -> frozenset[int]:
         """The nodes with an established peer link."""
+
+    @property
+    def unlinked_since_s(self) -> Mapping[int, float]:
+        """The nodes that are dead or may be, with the loop's time at which their link was closed."""
 
     @property
     def failure(self) -> BaseException | None:
@@ -129,6 +135,15 @@ class MetadataQuorum(Protocol):
 
     def on_failure(self, callback: Callable[[BaseException], None]) -> None:
         """Register a callback for a fatal error, called once with `failure`."""
+
+    def watch_for_deaths(self) -> None:
+        """Look for the sign of death from now on (peers/deaths.py), and replace a leader that has it at once."""
+
+    def doubt_death(self, node_id: int) -> None:
+        """Ignore the signs of a node for a while, because one has misled another node."""
+
+    def on_deaths_change(self, callback: Callable[[frozenset[int]], None]) -> None:
+        """Register a callback that gets the nodes with the sign of death, when they or `unlinked_since_s` change."""
 
     async def request(self, node_id: int, payload: bytes, *, timeout_s: float) -> bytes:
         """Send a request to the handler of a node, which may be this one, and return its answer.

@@ -58,6 +58,7 @@ class RaftMember:
         self.transport = PeerTransport(config, wake=self.wake, on_bug=self._reports.failed)
         self.transport.on_later_generation = self._yield_to
         self.transport.on_member_claim = self._report_status_soon
+        self.transport.on_deaths_change = self._deaths_changed
         self.core = Core(
             config,
             state_machine,
@@ -265,6 +266,12 @@ class RaftMember:
         if age_s >= (STATUS_UNCHANGED_S if seen == self._status_seen else STATUS_CHANGED_S):
             self._status_seen, self._status_at_s = seen, self._loop.time()
             self._reports.status_changed(self.status())
+
+    def _deaths_changed(self) -> None:
+        dead_ids = self.transport.deaths.dead_ids
+        self.core.on_deaths(dead_ids)
+        self._reports.deaths_changed(dead_ids)
+        self.wake()
 
     def _applied(self, index: int) -> None:
         self._log_server.applied()

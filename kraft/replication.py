@@ -26,7 +26,7 @@ from kraft.raft_messages import RaftMessage
 from kraft.replication_progress import Mode, OutgoingSnapshot, ReplicationProgress
 from kraft.snapshot import IncomingSnapshot, Snapshot, decode_snapshot, read_snapshot_file, store_snapshot
 from kraft.voter_directories import Newcomers
-from kraft.voter_set import Peer, VoterSets
+from kraft.voter_set import Peer
 from kraft.voters import Voter
 
 PROBE_BYTES = 64 * 1024
@@ -36,11 +36,10 @@ logger = logging.getLogger(__name__)
 
 
 class Replication(Elections):
-    """A subclass sets `disk`, `voter_sets`, `directories`, `peer` and `restore` too."""
+    """A subclass sets `disk`, `directories`, `peer` and `restore` too."""
 
     disk: Disk
     peer: Callable[[int], Peer | None]
-    voter_sets: VoterSets
     directories: dict[int, UUID]
     """The committed directory of each configured voter, as applied."""
     restore: Callable[[Snapshot], None]

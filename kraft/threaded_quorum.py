@@ -12,7 +12,7 @@ import asyncio
 import heapq
 import itertools
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol
 from uuid import UUID
 
@@ -68,6 +68,7 @@ class MemberReports(Protocol):
     def applied(self, index: int) -> None: ...
     def role_changed(self, change: RoleChange) -> None: ...
     def status_changed(self, status: QuorumStatus) -> None: ...
+    def deaths_changed(self, dead_ids: frozenset[int]) -> None: ...
     def flush(self) -> None: ...
     def failed(self, error: BaseException) -> None: ...
 
@@ -91,6 +92,8 @@ class ThreadedQuorum:
         self._handler: Callable[[int, bytes], Awaitable[bytes]] | None = None
         self._role_callbacks: list[Callable[[RoleChange], None]] = []
         self._failure_callbacks: list[Callable[[BaseException], None]] = []
+        self._deaths_callbacks: list[Callable[[frozenset[int]], None]] = []
+        self._is_watching = False
         self._endpoints: dict[int, tuple[str, int]] = {}
         self._thread: threading.Thread | None = None
 
@@ -125,6 +128,10 @@ class ThreadedQuorum:
         return frozenset() if self._member is None else self._member.transport.connected_ids()
 
     @property
+    def unlinked_since_s(self) -> Mapping[int, float]:
+        return {} if self._member is None else self._member.transport.deaths.unlinked_since_s
+
+    @property
     def failure(self) -> BaseException | None:
         return self._failure
 
@@ -137,6 +144,9 @@ class ThreadedQuorum:
 
     def on_failure(self, callback: Callable[[BaseException], None]) -> None:
         self._failure_callbacks.append(callback)
+
+    def on_deaths_change(self, callback: Callable[[frozenset[int]], None]) -> None:
+        self._deaths_callbacks.append(callback)
 
     def on_request(self, handler: Callable[[int, bytes], Awaitable[bytes]]) -> None:
         self._handler = handler
@@ -155,6 +165,8 @@ class ThreadedQuorum:
         await asyncio.shield(self._started)  # if the caller is cancelled, `stop` needs the future
         for node_id, (host, port) in self._endpoints.items():
             self.set_peer_endpoint(node_id, host, port)
+        if self._is_watching:
+            self.watch_for_deaths()
 
     async def stop(self) -> None:
         if self._thread is None:
@@ -312,6 +324,15 @@ class ThreadedQuorum:
         if self._member is not None:
             self._to_member.call(self._member.transport.forget_peer, node_id)
 
+    def watch_for_deaths(self) -> None:
+        self._is_watching = True
+        if self._member is not None:
+            self._member.transport.deaths.is_watching = True
+
+    def doubt_death(self, node_id: int) -> None:
+        if self._member is not None:
+            self._to_member.call(self._member.transport.doubt_death, node_id)
+
     async def _await_answer(self, future: "asyncio.Future[Any]", timeout_s: float, what: str) -> Any:
         unknown = OutcomeUnknown(f"{what} within {timeout_s} s")
         timer = self._node_loop.call_later(timeout_s, settle, future, None, unknown)
@@ -415,6 +436,11 @@ class ThreadedQuorum:
     def status_changed(self, status: QuorumStatus) -> None:
         """The member has a new status."""
         self._status = status
+
+    def deaths_changed(self, dead_ids: frozenset[int]) -> None:
+        """A link was lost or is back, or a node seems dead."""
+        for callback in self._deaths_callbacks:
+            self._to_node.call(callback, dead_ids)
 
     def flush(self) -> None:
         """Wake the node's loop to handle all queued events."""

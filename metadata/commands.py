@@ -80,6 +80,8 @@ class FenceBroker(_Command, frozen=True, kw_only=True):
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
+    is_early: bool | UnsetType = UNSET
+    """From metadata version 5 on: the broker seems dead, and its session has not ended yet."""
 
 
 class UnfenceBroker(_Command, frozen=True, kw_only=True):

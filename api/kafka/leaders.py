@@ -1,12 +1,14 @@
 """Look up topics and leaders; answers name the current leader if this broker does not lead (KIP-951)."""
 
-from collections.abc import Collection, Iterable
-from typing import Final
+import asyncio
+from collections.abc import Callable, Collection, Iterable
+from typing import Final, TypeVar
 from uuid import UUID
 
 from api.kafka.context import Caller, ListenerContext
 from api.kafka.led_replicas import topic_by_id, topic_by_name
 from broker.node import Node
+from broker.now_or_later import NowOrLater, result_of
 from broker.replication.replica import Replica
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
@@ -17,6 +19,7 @@ __all__ = [
     "NOT_LEADING",
     "NO_EPOCH",
     "NO_LEADER",
+    "after_failover",
     "code_by_name",
     "current_leader",
     "led_replica",
@@ -29,6 +32,24 @@ __all__ = [
 NOT_LEADING: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 """Answers with these codes name the current leader."""
 NO_LEADER: Final = LeaderIdAndEpoch()
+
+T = TypeVar("T")
+
+
+def after_failover(node: Node, answer: Callable[[], NowOrLater[T]]) -> NowOrLater[T]:
+    """Make an answer that names leaders; if one of them has just lost its link, wait for its successor first.
+
+    librdkafka asks for the leaders as soon as its connection breaks. If it gets the dead one, it waits a second before
+    it asks again, however soon the cluster has elected another.
+    """
+    if not node.failover.successor_wait_s():
+        return answer()
+
+    async def answer_later() -> T:
+        await node.failover.wait_for_successors()
+        return await result_of(answer())
+
+    return asyncio.ensure_future(answer_later())
 
 
 def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_epoch: int = NO_EPOCH) -> Replica:

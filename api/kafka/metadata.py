@@ -5,6 +5,7 @@ offline replicas. 7: leader epochs. 8-10: authorized operations (here all; see `
 topics by id. 13: an error of the whole request.
 
 Lists only brokers in service that have an endpoint of this name; a partition whose leader is not among them has none.
+A broker that has died stays listed for a moment, and the answer waits for its successors (`controller/failover.py`).
 The controller is the active one if clients can reach it, otherwise any broker: each forwards admin requests (KIP-590).
 A missing topic is created if `auto.create.topics.enable` and the request allow it.
 """
@@ -18,7 +19,7 @@ from msgspec import structs
 
 from api.kafka.context import Caller
 from api.kafka.flow.mutation_quota import MutationQuota
-from api.kafka.leaders import reachable_leader
+from api.kafka.leaders import after_failover, reachable_leader
 from api.kafka.lists.in_parts import InParts
 from api.kafka.lists.list_rule import Answer, Handler
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
@@ -60,7 +61,7 @@ def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> N
         }
         if missing:
             return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))
-    return begin(_answer(caller, header.api_version, request, {}))
+    return after_failover(context.node, lambda: begin(_answer(caller, header.api_version, request, {})))
 
 
 class CreatingAtFirst(InParts):
@@ -117,7 +118,7 @@ async def _answer(caller: Caller, version: int, request: MetadataRequest, failur
     )
     brokers = [
         MetadataResponseBroker(broker_id, endpoint.host, endpoint.port, image.brokers[broker_id].rack)
-        for broker_id, endpoint in reachable.items()
+        for broker_id, endpoint in (reachable | _lately_fenced(caller, image)).items()
     ]
     return MetadataResponse(
         brokers=brokers,
@@ -140,6 +141,12 @@ def reachable_brokers(caller: Caller, image: Image) -> dict[int, Endpoint]:
     own_id = caller.listener.context.node.broker_id
     in_reach = [broker_id for broker_id in found if not image.brokers[broker_id].fenced] or found.keys() & {own_id}
     return {broker_id: found[broker_id] for broker_id in in_reach}
+
+
+def _lately_fenced(caller: Caller, image: Image) -> dict[int, Endpoint]:
+    """Return the dead brokers that stay listed for a moment, although they lead nothing."""
+    fenced = (image.brokers[broker_id] for broker_id in caller.listener.context.node.failover.lately_fenced_ids())
+    return {broker.broker_id: endpoint for broker in fenced if (endpoint := caller.listener.endpoint(broker))}
 
 
 def controller_among(caller: Caller, reachable: Collection[int]) -> int:

@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 from broker.errors import OutcomeUnknownError
 from broker.transactions.host import RETRIABLE
-from kraft.background.backoff import Backoff
+from kraft.background.backoff import Alarm, Backoff
 from wire.errors import ErrorCode, RefusedError
 
 T = TypeVar("T")
@@ -17,11 +17,11 @@ PAUSE_S_MAX: Final = 0.2
 class Retries:
     """The retries of one request. Raises TimeoutError instead of pausing once `should_give_up` is true."""
 
-    def __init__(self, should_give_up: Callable[[], bool]) -> None:
+    def __init__(self, should_give_up: Callable[[], bool], leader_changes: Alarm) -> None:
         self.should_give_up = should_give_up
         self.reason = "the brokers have not answered yet"
         """Why the last step failed."""
-        self._backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, factor=1.5)
+        self._backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, factor=1.5, alarm=leader_changes)
 
     async def run(self, step: Callable[[], Awaitable[T]], retriable: Collection[ErrorCode] = RETRIABLE) -> T:
         """Return the step's result, or raise its first error that is not `retriable`."""

@@ -214,6 +214,11 @@ class NodeConfig:
         "broker.heartbeat.interval.ms", Integer(50, HEARTBEAT_INTERVAL_MS_MAX), HEARTBEAT_INTERVAL_MS_MAX,
         "Interval of a broker's heartbeats to the controller, from 50; a higher value than 500 counts as 500.",
     )
+    fast_failover_enable: bool = switch(
+        "fast.failover.enable",
+        "Replace a node at once when its link closes and its port refuses connections. Set it alike on all nodes.",
+        default=True,
+    )
     quorum_election_timeout_ms: int = setting(
         "controller.quorum.election.timeout.ms", Integer(100, 60_000), 400,
         "Shortest wait before an election; the longest is twice this. Raise it for distant or overloaded nodes.",

@@ -80,6 +80,7 @@ class ActiveController:
         )
         controller.voters_count = lambda: len(quorum.status().voters)
         quorum.on_role_change(self._on_role_change)
+        quorum.on_deaths_change(self._on_deaths_change)
 
     @property
     def is_active(self) -> bool:
@@ -262,6 +263,10 @@ class ActiveController:
             contact_ms = int(self._clock.monotonic_ms()) - change.leader_silent_ms
             self._ended_leader = (self._leader_id, contact_ms)
         self._leader_id = change.leader_id
+
+    def _on_deaths_change(self, dead_ids: frozenset[int]) -> None:
+        self._controller.on_deaths(dead_ids, now_ms=int(self._clock.monotonic_ms()))
+        self._soon.set()
 
     def _on_role_change(self, change: RoleChange) -> None:
         self._log.info("quorum leader changed", leader_id=change.leader_id, term=change.term)

@@ -15,7 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.calls import KnownSchema
 from broker.schemas.worker_process import WorkerProcess
-from kraft.background.backoff import Backoff
+from kraft.background.backoff import Alarm, Backoff
 from kraft.background.tasks import Tasks
 from schemas.copies import RegistryCopy
 from schemas.errors import Code, RegistryError
@@ -63,7 +63,12 @@ class SchemaClient:
     """Used on the node's loop. Its methods raise RegistryError, RefusedError or OutcomeUnknownError."""
 
     def __init__(
-        self, send: Callable[[BrokerCall[Any]], Awaitable[Any]], tasks: Tasks, *, is_foreign: bool = False
+        self,
+        send: Callable[[BrokerCall[Any]], Awaitable[Any]],
+        tasks: Tasks,
+        leader_changes: Alarm,
+        *,
+        is_foreign: bool = False,
     ) -> None:
         self.is_foreign = is_foreign
         self.foreign: ForeignRegistry | None = None
@@ -73,6 +78,7 @@ class SchemaClient:
         """Apart from `converter`, so that no reader delays a producer."""
         self.counts = Counter[str]()
         self._send = send
+        self._leader_changes = leader_changes
         self._now_s = asyncio.get_running_loop().time
         self._kept: dict[SchemaKey, _Kept] = {}
         self._kept_bytes = 0
@@ -86,7 +92,8 @@ class SchemaClient:
         if self.is_foreign and isinstance(call, (*calls.ADDING_CALLS, calls.DeleteVersions)):
             message = "this node uses the registry of its setting schema.registry.url: change that one, or unset it"
             raise RegistryError(Code.NOT_PERMITTED, message)
-        deadline_s, backoff, is_in_doubt = self._now_s() + wait_s, Backoff(PAUSE_S, PAUSE_S_MAX), False
+        deadline_s, is_in_doubt = self._now_s() + wait_s, False
+        backoff = Backoff(PAUSE_S, PAUSE_S_MAX, alarm=self._leader_changes)
         while True:
             try:
                 answer: Answer = await self._send(call)

@@ -93,7 +93,8 @@ class ShareLeader:
                 raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason)
             if group is None:
                 save = partial(context.ask_coordinator, group_id)
-                group = self._groups[group_id] = _Group(StateWriter(group_id, save, context.tasks))
+                writer = StateWriter(group_id, save, context.tasks, context.node.leader_changes)
+                group = self._groups[group_id] = _Group(writer)
             queue = group.queues[partition] = Queue(context, group_id, replica, group.writer, self._kept)
         queue.used_ms = context.node.clock.monotonic_ms()
         return queue

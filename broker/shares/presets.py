@@ -82,7 +82,7 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
 
 
 async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:
-    backoff, failure = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), "it does not answer"
+    backoff, failure = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, alarm=context.node.leader_changes), "it does not answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:

@@ -100,7 +100,8 @@ class Queue:
     # ---- opening and closing
 
     async def _open(self) -> None:
-        backoff, quorum_id = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX), self._context.node.image.quorum_id or NO_UUID
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._context.node.leader_changes)
+        quorum_id = self._context.node.image.quorum_id or NO_UUID
         call = OpenShare(self.group_id, self.partition, self.leader_epoch, quorum_id)
         opened: Opened | None = None
         while self.error is None:

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SavedShare
 from broker.shares.calls import SAVE_WAIT_S, SaveShares
-from kraft.background.backoff import Backoff
+from kraft.background.backoff import Alarm, Backoff
 from kraft.background.tasks import Tasks
 from wire.errors import RefusedError
 
@@ -42,7 +42,9 @@ class StateWriter:
         group_id: str,
         save: Callable[[SaveShares], Awaitable[list[bool]]],
         tasks: Tasks,
+        leader_changes: Alarm,
     ) -> None:
+        self._leader_changes = leader_changes
         self._group_id = group_id
         self._save = save
         self._tasks = tasks
@@ -73,7 +75,7 @@ class StateWriter:
             self._tasks.start(self._write_all(), "state of a share group")
 
     async def _write_all(self) -> None:
-        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._leader_changes)
         while self._changed or self._waiting:
             changed, self._changed = list(self._changed), {}
             served, self._waiting = self._waiting, []

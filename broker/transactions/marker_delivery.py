@@ -41,7 +41,7 @@ class MarkerDelivery:
         await self._deliver(sorted(self._transaction.partitions))
 
     async def _deliver(self, partitions: list[TransactionPartition]) -> None:
-        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._node.leader_changes)
         while shares := self._by_leader(partitions):
             if len(shares) > 1:
                 await asyncio.gather(*(self._deliver(list(share)) for share in shares.values()))

@@ -33,7 +33,7 @@ OF_CONTROLLERS: Final = frozenset(
     """
     num.partitions default.replication.factor offsets.topic.replication.factor offsets.topic.num.partitions
     transaction.state.log.replication.factor transaction.state.log.min.isr transaction.state.log.num.partitions
-    broker.session.timeout.ms broker.heartbeat.interval.ms controller.quorum.election.timeout.ms
+    broker.session.timeout.ms broker.heartbeat.interval.ms controller.quorum.election.timeout.ms fast.failover.enable
     auto.leader.rebalance.enable leader.imbalance.check.interval.seconds leader.imbalance.per.broker.percentage
     controller.quorum.wanted.voters auto.replica.moves auto.replica.moves.max.disk.percent broker.lost.after.ms
     """.split()  # noqa: SIM905 - reads better than a column of quotes

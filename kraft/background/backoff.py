@@ -9,12 +9,35 @@ from typing import Final
 DOUBLINGS_MAX: Final = 10
 
 
+class Alarm:
+    """Ends the sleep of any number of tasks each time that it rings."""
+
+    def __init__(self) -> None:
+        self.rings_count = 0
+        self._next_ring = asyncio.Event()
+
+    def ring(self) -> None:
+        self.rings_count += 1
+        self._next_ring.set()
+        self._next_ring = asyncio.Event()
+
+    async def sleep(self, pause_s: float) -> None:
+        """Return at the next ring, or after `pause_s`."""
+        await wait_for_event(self._next_ring, pause_s)
+
+
 class Backoff:
-    """Pauses that begin at `first_s` and grow by `factor` up to `longest_s`."""
+    """Pauses that begin at `first_s` and grow by `factor` up to `longest_s`.
 
-    __slots__ = ("_factor", "_first_s", "_longest_s", "next_s")
+    `alarm` announces the change that the attempts wait for, such as a new leader. It ends a pause, and the next ones
+    are short again, because the node that is asked may learn of the change a moment later.
+    """
 
-    def __init__(self, first_s: float, longest_s: float, *, factor: float = 2.0) -> None:
+    __slots__ = ("_alarm", "_factor", "_first_s", "_longest_s", "_rings_count", "next_s")
+
+    def __init__(self, first_s: float, longest_s: float, *, factor: float = 2.0, alarm: Alarm | None = None) -> None:
+        self._alarm = alarm
+        self._rings_count = 0 if alarm is None else alarm.rings_count
         self._first_s = first_s
         self._longest_s = longest_s
         self._factor = factor
@@ -28,7 +51,13 @@ class Backoff:
         return pause_s
 
     async def pause(self) -> None:
-        await asyncio.sleep(self.take_s())
+        if self._alarm is None:
+            await asyncio.sleep(self.take_s())
+            return
+        if self._rings_count != self._alarm.rings_count:  # during the last pause, or the attempt after it
+            self._rings_count = self._alarm.rings_count
+            self.reset()
+        await self._alarm.sleep(self.take_s())
 
     def reset(self) -> None:
         """Begin with the shortest pause again, after a success."""

@@ -8,7 +8,8 @@ restored copy.
 Invariants: `send` only queues, and the core calls `flush` after its sync, so no Raft message is sent before the entries
 that it acknowledges are on disk (S16). Neither method delivers messages to the core. A new connection to a peer
 replaces the old one. Both nodes of a link dial, since one may not know of the other; the one with the smaller id waits
-a moment first. Neither a full descriptor table nor a slow peer stops the listener.
+a moment first. Neither a full descriptor table nor a slow peer stops the listener. After the loss of a link it probes
+the peer's port for the sign of death (deaths.py).
 """
 
 import asyncio
@@ -26,6 +27,7 @@ from kraft.background.backoff import Backoff
 from kraft.background.tasks import Tasks, raise_bug
 from kraft.peers.addresses import Addresses
 from kraft.peers.connection import MAX_QUEUED_BYTES, SLOW_PEER_BYTES, PeerConnection
+from kraft.peers.deaths import DOUBT_S, Deaths
 from kraft.peers.frames import (
     OLDEST_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
@@ -44,7 +46,7 @@ from kraft.peers.origins import is_dated
 from kraft.peers.requests import PeerRequests
 from kraft.quorum_config import QuorumConfig
 from kraft.sockets.closing_ports import close_port
-from kraft.sockets.host_names import addresses_to_bind, connect
+from kraft.sockets.host_names import addresses_to_bind, connect, refuses
 from kraft.status import MemberClaim
 from kraft.voter_set import Address, Lineage, Peer, VoterSet
 from kraft.voters import Voter
@@ -56,6 +58,8 @@ REFUSED_RETRY_S: Final = 2.0
 SECOND_DIAL_S: Final = 0.5
 SECOND_DIAL_AT_START_S: Final = 0.05
 """Shorter at the start, when the other node may not know of this one. Dials that cross cost both links."""
+PROBE_PAUSES_S: Final = (0.0, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8)
+"""Before each probe of a node whose link was closed. The port of a dying process may still accept for a moment."""
 SETTLED_S: Final = 1.0
 REFUSAL_SHOWN_S: Final = 10.0
 MAX_UNIDENTIFIED: Final = 128
@@ -82,6 +86,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         """Called if a node of this quorum, dialed at its own address, is of a later generation."""
         self.on_member_claim: Callable[[], None] = lambda: None
         """Called if `member_claims` has a new one."""
+        self.on_deaths_change: Callable[[], None] = lambda: None
+        self.deaths = Deaths(lambda: self.on_deaths_change())  # noqa: PLW0108 - the owner sets it later
+        self._probes: dict[int, asyncio.Task[None]] = {}
         self._claims: dict[MemberClaim, float] = {}
         """When each claim was last made."""
         self._nodes: dict[int, Voter] = {}
@@ -307,6 +314,31 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             return None
         return connection
 
+    async def _probe(self, node_id: int) -> None:
+        """Find out whether the node's port refuses connections. A new link to the node cancels this.
+
+        The dialer can't do it: on one side it waits, so that dials do not cross, and it also tries outdated addresses.
+        """
+        for pause_s in PROBE_PAUSES_S:
+            await asyncio.sleep(pause_s)
+            refusals = [await refuses(*address, timeout_s=DIAL_TIMEOUT_S) for address in self._addresses.known(node_id)]
+            if refusals and all(refusals):
+                _log.info("peer seems dead: its port refuses connections", peer_id=node_id)
+                self.deaths.on_refused(node_id)
+                return
+
+    def doubt_death(self, node_id: int) -> None:
+        """Ignore the node's signs of death for a while."""
+        self.deaths.doubt(node_id, asyncio.get_running_loop().time())
+
+    def _note_living(self, node_id: int, hello: Hello) -> None:
+        if (probe := self._probes.pop(node_id, None)) is not None:
+            probe.cancel()
+        process_id = None if hello.introduction is None else hello.introduction.process_id
+        if self.deaths.on_linked(node_id, process_id, asyncio.get_running_loop().time()):
+            event = "peer was alive while its port refused connections: only timeouts count for it"
+            _log.warning(event, peer_id=node_id, for_s=DOUBT_S)
+
     # -- what connections report --------------------------------------------------------------------------------
 
     def on_open(self, connection: PeerConnection) -> bool:
@@ -431,6 +463,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         _log.info("peer connected", peer_id=node_id, address=connection.address, replaced=replaced is not None)
         self._tried.add(node_id)
         self._unreached.discard(node_id)
+        self._note_living(node_id, connection.hello)
         if connection.hello.introduction is not None or node_id in self._config.voters:
             self._nodes[node_id] = Voter(node_id)
             self._onNodeConnected(self._nodes[node_id])
@@ -483,6 +516,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         if self._stopping:
             return
         _log.info("peer disconnected", peer_id=node_id, address=connection.address)
+        if self.deaths.is_watching:
+            self.deaths.on_unlinked(node_id, asyncio.get_running_loop().time())
+            self._probes[node_id] = self._tasks.start(self._probe(node_id), f"probe of node {node_id}")
         if (node := self._nodes.pop(node_id, None)) is not None:
             self._onNodeDisconnected(node)
             self._wake()

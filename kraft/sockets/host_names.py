@@ -9,6 +9,7 @@ again, at most once a second, so a changed address is found. An address that is 
 """
 
 import asyncio
+import errno
 import socket
 import ssl
 import threading
@@ -25,6 +26,8 @@ LISTENER_LOOKUP_TIMEOUT_S: Final = 60.0
 PATIENCE_S: Final = 0.1
 """For a name with a known address: a healthy name server answers sooner, so an outdated address is not even tried."""
 FRESH_S: Final = 1.0
+UNUSABLE_ADDRESS: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH})
+"""This machine can't use the address at all, as with the IPv6 address of `localhost` where IPv6 is off."""
 
 Connection = TypeVar("Connection", bound=asyncio.BaseProtocol)
 
@@ -117,6 +120,29 @@ async def connect(
         if not str(error):  # asyncio raises it so when the peer closes during the TLS handshake
             error.args = ("the peer closed the connection",)
         raise
+
+
+async def refuses(host: str, port: int, *, timeout_s: float) -> bool:
+    """Return whether every usable address of `host` refuses a connection to the port, and there is such an address.
+
+    A connection that is accepted is closed before its first byte, so this needs no TLS.
+    """
+    loop, has_refused = asyncio.get_running_loop(), False
+    try:
+        async with asyncio.timeout(timeout_s):
+            for address in await addresses_of(host):
+                try:
+                    transport, _ = await loop.create_connection(asyncio.Protocol, address, port)
+                except OSError as error:
+                    if error.errno != errno.ECONNREFUSED and error.errno not in UNUSABLE_ADDRESS:
+                        raise
+                    has_refused |= error.errno == errno.ECONNREFUSED
+                else:
+                    transport.abort()
+                    return False
+    except (OSError, ValueError, OverflowError):  # the last two: an invalid host name or port
+        return False
+    return has_refused
 
 
 def _is_number(host: str) -> bool:

@@ -126,7 +126,8 @@ def alter_configs(image: Image, index: int, command: AlterBrokerConfigs) -> Appl
 
 def fence(image: Image, index: int, command: FenceBroker) -> ApplyResult:
     broker = registered_broker(image, command.broker_id, command.broker_epoch)
-    return _replace_broker(image, index, broker, structs.replace(broker, fenced=True))
+    fenced = broker if broker.fenced else structs.replace(broker, fenced=True, is_fenced_early=command.is_early)
+    return _replace_broker(image, index, broker, fenced)
 
 
 def unfence(image: Image, index: int, command: UnfenceBroker) -> ApplyResult:
@@ -141,7 +142,9 @@ def unfence(image: Image, index: int, command: UnfenceBroker) -> ApplyResult:
 
 def unfenced_broker(broker: Broker) -> Broker:
     """The broker after it is unfenced, without the marks of lost data from its registration."""
-    return structs.replace(broker, fenced=False, clean_shutdown=True, lost_directory_ids=(), lost_everything=False)
+    return structs.replace(
+        broker, fenced=False, is_fenced_early=UNSET, clean_shutdown=True, lost_directory_ids=(), lost_everything=False
+    )
 
 
 def begin_controlled_shutdown(image: Image, index: int, command: BeginControlledShutdown) -> ApplyResult:

@@ -4,10 +4,13 @@ It owns the brokers' sessions, in memory only. A new controller starts without s
 brokers that have sent it a heartbeat, and fences a broker that sends none within the session timeout. Every other state
 is in the image, changed through the log.
 
+A broker with the sign of death (`kraft/peers/deaths.py`) is fenced early, without the timeout. Since the sign can lie,
+only a minority of the brokers is fenced so, and such a broker keeps its node id for the whole session (S23).
+
 Every proposal has preconditions, so it is harmless when repeated, late, or made by two controllers.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -34,7 +37,7 @@ from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import is_of_another_quorum, judge
-from metadata.image import LATEST_METADATA_VERSION, Broker, CommandId, Image
+from metadata.image import LATEST_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Broker, CommandId, Image
 from metadata.keeping import KeepingSettings, growing_factor, keeping_settings
 from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
@@ -72,6 +75,8 @@ class Session:
     delays_fence: bool
     reported_lost_replicas: bool
     report: BrokerReport | None
+    is_outdated: bool = False
+    """The broker has had the sign of death since, so this heartbeat does not show that it lives."""
 
 
 class Controller:
@@ -82,6 +87,8 @@ class Controller:
         self._sessions: dict[int, Session] = {}
         self._activated_ms = 0
         self._silent_since_ms: dict[int, int] = {}
+        self._dead_since_ms: dict[int, int] = {}
+        """The nodes with the sign of death, in the order in which they got it."""
         self._proposed_ms: dict[Command, int] = {}
         self._elected_for: Image | None = None
         self._settled = SettledTopics()
@@ -109,6 +116,14 @@ class Controller:
         self._proposed_ms.clear()
         self._elected_for = self._upgraded_ms = None
         self._activated_ms = self._balanced_ms = now_ms
+
+    def on_deaths(self, dead_ids: Collection[int], *, now_ms: int) -> None:
+        """Note which nodes have the sign of death now, also while this controller is not active."""
+        # Also for a sign that has ended: the last heartbeat of a process may have been handled after its sign.
+        for broker_id in self._sessions.keys() & {*self._dead_since_ms, *dead_ids}:
+            self._sessions[broker_id].is_outdated = True
+        kept = {broker_id: since_ms for broker_id, since_ms in self._dead_since_ms.items() if broker_id in dead_ids}
+        self._dead_since_ms = kept | {broker_id: now_ms for broker_id in sorted(dead_ids) if broker_id not in kept}
 
     def register(
         self, image: Image, request: RegistrationRequest, *, now_ms: int
@@ -339,6 +354,7 @@ class Controller:
     def _fence_and_shutdown_commands(
         self, image: Image, now_ms: int
     ) -> Iterator[FenceBroker | BeginControlledShutdown]:
+        early_ids = self._ids_to_fence_early(image, now_ms)
         for broker in image.brokers.values():
             if broker.fenced:
                 continue
@@ -347,8 +363,24 @@ class Controller:
             wants_fence = session is not None and session.wants_fence
             if silent or wants_fence or (broker.in_controlled_shutdown and _may_leave(image, broker, session)):
                 yield FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch)
+            elif broker.broker_id in early_ids:
+                yield FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch, is_early=True)
             elif session is not None and session.wants_shutdown and not broker.in_controlled_shutdown:
                 yield BeginControlledShutdown(broker_id=broker.broker_id, broker_epoch=broker.epoch)
+
+    def _ids_to_fence_early(self, image: Image, now_ms: int) -> list[int]:
+        """The brokers with the sign of death, as long as they are a minority of those that were in service.
+
+        If most brokers seem dead at once, the fault is more likely in the network of this node.
+        """
+        if not self._dead_since_ms or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+            return []
+        dead = [image.brokers[broker_id] for broker_id in self._dead_since_ms if broker_id in image.brokers]
+        # After a session the timeout would have fenced a broker too, so it counts no longer.
+        since_ms = now_ms - self._settings.session_timeout_ms
+        fenced_count = sum(bool(b.is_fenced_early) and self._dead_since_ms[b.broker_id] >= since_ms for b in dead)
+        minority = (fenced_count + sum(not broker.fenced for broker in image.brokers.values()) - 1) // 2
+        return [broker.broker_id for broker in dead if not broker.fenced][: max(0, minority - fenced_count)]
 
     def _may_return(self, broker: Broker, election: Election, now_ms: int) -> bool:
         session = self._session(broker)
@@ -398,14 +430,17 @@ class Controller:
         return session if session is not None and session.broker_epoch == broker.epoch else None
 
     def _is_in_use(self, broker: Broker, now_ms: int) -> bool:
-        """Whether the broker is alive and was not allowed to stop."""
-        session = self._session(broker)
-        may_stop = session is not None and session.wants_shutdown and broker.fenced
-        return self._is_alive(broker, now_ms) and not may_stop
+        """Whether the broker's session lasts and it was not allowed to stop; the sign of death does not end this."""
+        session = self._live_session(broker, now_ms)
+        return session is not None and not (session.wants_shutdown and broker.fenced)
 
     def _is_alive(self, broker: Broker, now_ms: int) -> bool:
+        session = self._live_session(broker, now_ms)
+        return session is not None and not session.is_outdated and broker.broker_id not in self._dead_since_ms
+
+    def _live_session(self, broker: Broker, now_ms: int) -> Session | None:
         session = self._session(broker)
-        return session is not None and now_ms - session.heartbeat_ms <= self._settings.session_timeout_ms
+        return session if session and now_ms - session.heartbeat_ms <= self._settings.session_timeout_ms else None
 
 
 def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:

@@ -9,6 +9,7 @@ from broker.clock_check import ClockCheck
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
 from broker.replication.unserved_clients import UnservedClients
+from kraft.background.backoff import Alarm
 from kraft.background.tasks import Tasks, raise_bug
 from metadata.image import Image
 
@@ -24,6 +25,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "clock_check": ClockCheck(1, clock, image=lambda: Image.empty("cluster"), is_registered=lambda: True),
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
+        "leader_changes": Alarm(),
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
     }

@@ -6,9 +6,9 @@ Message loss, reorder, duplication and stragglers; pauses; partitions, also one-
 also in the middle of a write and right after a vote; processes killed, whose unsynced bytes a later power cut takes;
 disks that fail to sync or are full; voters that lose their disk; two candidates of one term whose voters forget;
 compaction all the time; voter lists of 1, 3 and 5. With a negative seed the voters go into the log, and are added,
-removed and moved all the while, and leaders resign. While it runs: one leader per term, one command per index, on all
-nodes; a barrier sees what was acknowledged before it; no node stops but by its disk. After healing:
-AcknowledgedSurvives.
+removed and moved all the while, leaders resign, and nodes see signs of death: true ones, and false ones from links that
+reject in one direction or in both. While it runs: one leader per term, one command per index, on all nodes; a barrier
+sees what was acknowledged before it; no node stops but by its disk. After healing: AcknowledgedSurvives.
 """
 
 import random
@@ -273,6 +273,25 @@ class ChangingVoters(Misfortune):
         super().__init__(cluster, chance)
         self.calamity_every_s = chance.choice([0.5, 1.0, 3.0])
         cluster.at(cluster.now + chance.random(), self._operate)
+        cluster.at(cluster.now + 1.0 + chance.random(), self._show_signs)
+
+    def _show_signs(self) -> None:
+        """Dead nodes are noticed, each by some nodes only, and the links to a living one reject for a while."""
+        cluster, chance = self.cluster, self.chance
+        if cluster.now >= self.end:
+            return
+        leader_ids = [node.node_id for node in cluster.running if node.core.is_leader]
+        victim = chance.choice(leader_ids) if leader_ids and chance.random() < 0.7 else self._some_node()
+        share, is_mutual, for_s = chance.choice([0.3, 1.0]), chance.random() < 0.5, chance.choice([0.02, 0.2, 1.0])
+        for node in cluster.running:
+            if chance.random() < 0.5:
+                node.deaths._doubted_until_s.clear()  # as after ten minutes
+            for other in cluster.nodes.values():
+                if other.core is None and chance.random() < 0.7:
+                    cluster.show_death(other.node_id, to=node.node_id)
+            if node.node_id != victim and chance.random() < share:
+                cluster.reject(node.node_id, victim, for_s=for_s, is_mutual=is_mutual)
+        cluster.at(cluster.now + chance.random() * 3.0, self._show_signs)
 
     def _operate(self) -> None:
         cluster, chance = self.cluster, self.chance

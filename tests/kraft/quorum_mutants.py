@@ -26,6 +26,8 @@ class QuorumMutant:
     breaks: Callable[[], AbstractContextManager[None]]
     seeds: int
     found_as: tuple[type[BaseException], ...]
+    needs_logged_voters: bool
+    """Only the negative seeds have them."""
 
     @property
     def name(self) -> str:
@@ -36,12 +38,12 @@ MUTANTS: list[QuorumMutant] = []
 
 
 def mutant(
-    what: str, *found_as: type[BaseException], seeds: int = 60
+    what: str, *found_as: type[BaseException], seeds: int = 60, needs_logged_voters: bool = False
 ) -> Callable[[Callable[[], Iterator[None]]], None]:
     """A generator that yields once; its name is the mutant's."""
 
     def add(breaks: Callable[[], Iterator[None]]) -> None:
-        MUTANTS.append(QuorumMutant(what, contextmanager(breaks), seeds, found_as))
+        MUTANTS.append(QuorumMutant(what, contextmanager(breaks), seeds, found_as, needs_logged_voters))
 
     return add
 
@@ -125,6 +127,20 @@ def barriers_without_a_majority() -> Iterator[None]:
         yield
 
 
+@mutant("a leader trusts its lease, which a false sign of death breaks", StaleBarrierError, needs_logged_voters=True)
+def barriers_by_the_lease() -> Iterator[None]:
+    real_barrier = Core.barrier
+
+    def barrier(core: Core, outcome: OnOutcome) -> None:
+        if core.is_followed and core.journal.term_at(core.applied) == core.term:
+            outcome(core.applied, None)
+        else:
+            real_barrier(core, outcome)
+
+    with patch.object(Core, "barrier", barrier):
+        yield
+
+
 @mutant("an unexpected answer", NodeFailedError)
 def a_core_stops_by_a_bug() -> Iterator[None]:
     def raises(_core: Core, _voter: object, message: Any) -> None:
@@ -157,7 +173,7 @@ def hunt(mutant: QuorumMutant, first_seed: int = 0) -> tuple[int, BaseException]
     for seed in range(first_seed, first_seed + mutant.seeds):
         with mutant.breaks():
             try:
-                run_seed(seed)
+                run_seed(-1 - seed if mutant.needs_logged_voters else seed)
             except mutant.found_as as found:
                 return seed, found
     return None

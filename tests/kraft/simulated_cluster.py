@@ -19,6 +19,7 @@ from pysyncobj.transport import Transport
 
 from kraft.core import Core
 from kraft.errors import QuorumError
+from kraft.peers.deaths import Deaths
 from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage, lacks_keys
 from kraft.voter_set import Peer
@@ -131,6 +132,7 @@ class SimulatedNode:
         self.core: Core | None = None
         self.machine: RecordingMachine | None = None
         self.transport: SimulatedTransport | None = None
+        self.deaths = Deaths(lambda: None)
         self.paused_until = 0.0
         self.power_stays = False
         """A crash in the middle of a write stops the process, not the machine."""
@@ -201,9 +203,13 @@ class SimulatedCluster:
             on_role_change=node.roles.append,
         )
         node.is_new = False
-        for other in self.nodes:
-            if other != node_id:
-                node.transport._onNodeConnected(Voter(other))
+        node.deaths = Deaths(lambda: self._report_deaths(node))
+        node.deaths.is_watching = True
+        for other in self.nodes.values():
+            if other is not node:
+                node.transport._onNodeConnected(Voter(other.node_id))
+                node.deaths.on_linked(other.node_id, other.starts, self.now)
+                other.deaths.on_linked(node_id, node.starts, self.now)
         self._tick_for_ever(node, node.starts)
         return node.core
 
@@ -238,6 +244,32 @@ class SimulatedCluster:
         if transport is not None:
             transport._onNodeDisconnected(Voter(other))
             transport._onNodeConnected(Voter(other))
+
+    def show_death(self, node_id: int, *, to: int) -> None:
+        """Give one node the sign of another's death, whether that is true or not."""
+        self.nodes[to].deaths.on_unlinked(node_id, self.now)
+        self.nodes[to].deaths.on_refused(node_id)
+
+    def reject(self, source: int, target: int, *, for_s: float, is_mutual: bool) -> None:
+        """Break a link as a firewall that rejects does. Unless `is_mutual`, the target sees only silence."""
+        pairs = {(source, target), (target, source)}
+        self.weather.blocked |= pairs
+        self.show_death(target, to=source)
+        if is_mutual:
+            self.show_death(source, to=target)
+
+        def restore() -> None:
+            self.weather.blocked -= pairs
+            for here, there in sorted(pairs):
+                self.reconnect(here, there)
+                self.nodes[here].deaths.on_linked(there, self.nodes[there].starts, self.now)
+
+        self.at(self.now + for_s, restore)
+
+    def _report_deaths(self, node: SimulatedNode) -> None:
+        if node.core is not None:
+            node.core.on_deaths(node.deaths.dead_ids)
+            self.tick_soon(node)
 
     def core(self, node_id: int) -> Core:
         core = self.nodes[node_id].core

@@ -1,5 +1,6 @@
 """Elections: candidates, votes, and voters that must not depose a leader."""
 
+from functools import partial
 from uuid import UUID
 
 import pytest
@@ -360,3 +361,65 @@ def test_votes_of_a_directory_that_is_not_committed_are_not_counted():
         unknown.say("response_vote", 1)
         assert not core.is_leader
         assert not unknown.request_vote(9, (100, 100))
+
+
+def with_logged_voters(cluster):
+    """Return the leader, once every node follows it and may act on a sign of death."""
+    cluster.log_voters()
+    cluster.run(0.2)
+    return cluster.leader()
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+def test_a_leader_with_the_sign_of_death_is_replaced_in_one_term_without_a_timeout(voters):
+    for seed in range(15):
+        with simulated(voters, seed=seed, observers=1) as cluster:
+            old = with_logged_voters(cluster)
+            term, died = cluster.core(old).term, cluster.now
+            cluster.kill(old)
+            for node_id in others(cluster, old):  # not all see it at the same time
+                seen = died + 0.003 + 0.06 * cluster.chance.random()
+                cluster.at(seen, partial(cluster.show_death, old, to=node_id))
+            new = cluster.leader()
+            assert (term + 1, True) == (cluster.core(new).term, cluster.now - died < 0.3), f"seed {seed}"
+
+
+def test_a_false_sign_at_one_voter_deposes_no_leader():
+    with simulated(3) as cluster:
+        leader = with_logged_voters(cluster)
+        term = cluster.core(leader).term
+        cluster.reject(others(cluster, leader)[0], leader, for_s=2.0, is_mutual=True)
+        cluster.run(3.0)
+        assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
+
+
+@pytest.mark.parametrize("is_mutual", [False, True])
+def test_links_that_reject_again_and_again_depose_each_leader_once_at_most(is_mutual):
+    with simulated(3) as cluster:
+        term = cluster.core(with_logged_voters(cluster)).term
+        for _ in range(12):
+            leader = cluster.leader()
+            for node_id in others(cluster, leader):
+                cluster.reject(node_id, leader, for_s=0.15, is_mutual=is_mutual)
+            cluster.run(0.6)
+        assert 1 <= cluster.core(cluster.leader()).term - term <= 3
+
+
+def test_a_leader_deposed_by_a_false_sign_does_not_take_a_newer_observer_for_one_of_another_history():
+    with simulated(3) as cluster:
+        old = with_logged_voters(cluster)
+        for node_id in others(cluster, old):
+            cluster.reject(node_id, old, for_s=5.0, is_mutual=False)
+        cluster.run_until(lambda: any(cluster.core(n).applied > cluster.core(old).applied for n in cluster.nodes))
+        assert cluster.core(old).is_followed
+        assert not cluster.core(old).contradicts_observer(cluster.core(old).applied + 1, 0, 0)
+
+
+def test_a_sign_of_death_counts_only_once_the_voters_are_in_the_log():
+    with simulated(3) as cluster:
+        leader = cluster.leader()
+        cluster.run(0.2)
+        for node_id in others(cluster, leader):
+            cluster.reject(node_id, leader, for_s=0.15, is_mutual=True)
+        cluster.run(1.0)
+        assert [leader] == list(cluster.leaders.values())

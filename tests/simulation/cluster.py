@@ -107,12 +107,14 @@ class SimulatedCluster:
         if process is not None:
             process.kill()
             self.network.died(process.os_process, silently=False)
+            self.metadata.killed.add(node_id)
             self.machines[node_id].lose_process()
             self.watch.left(node_id, keeps_unsynced=True)
 
     def cut_power(self, node_id: int) -> None:
         """Lose unsynced data; peers are not notified that their connections have ended."""
         process = self.processes.pop(node_id, None)
+        self.metadata.killed.discard(node_id)
         if process is not None:
             process.kill()
             self.network.died(process.os_process, silently=True)

@@ -13,12 +13,13 @@ journals go back to earlier copies. A member that has applied entries which the 
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from random import Random
 from typing import Any
 
 from kraft.errors import NotLeader, OtherHistoryError, OutcomeUnknown, PeerUnavailable
+from kraft.peers.deaths import Deaths
 from kraft.quorum_config import StateMachine
 from kraft.status import QuorumStatus, RoleChange, VoterStatus
 from tests.simulation.journal import BEFORE_THE_FIRST, Entry, Journal, continues
@@ -69,6 +70,11 @@ class MetadataLog:
         self.on_propose: Callable[[bytes], None] = lambda _command: None
         self.on_fork: Callable[[], None] = _never_forks
         """Called when `entries` are those of a leader that lacks committed ones."""
+        self.killed: set[int] = set()
+        """The nodes whose process has ended while their machine runs, so that their port refuses connections."""
+        self.rejected: set[tuple[int, int]] = set()
+        """The links (source, target) on which a probe is refused although the target may live. While such a link is
+        blocked too, the source sees a false sign of death."""
         self._leaderless_s = 0.0
         loop.call_later(LOOK_S, self._look)
 
@@ -89,15 +95,20 @@ class MetadataLog:
     # ---- elections
 
     def _look(self) -> None:
-        """Elect another leader if the current one was dead or disconnected for an election timeout."""
+        """Elect another leader if the current one seems dead, or was disconnected for an election timeout."""
         leads = self._leads()
         self._leaderless_s = 0.0 if leads else self._leaderless_s + LOOK_S
-        if self._leaderless_s > self.rng.uniform(*ELECTION_S):
+        if self._leaderless_s > self.rng.uniform(*ELECTION_S) or (not leads and self._seems_dead()):
             self.elect()
         if leads:
             self._replicate()
             self._announce_leader()
         self.loop.call_later(LOOK_S, self._look)
+
+    def _seems_dead(self) -> bool:
+        """Whether a majority of the voters has seen the leader's sign of death."""
+        voters = (self.nodes[voter] for voter in self.voters if voter in self.nodes)
+        return 2 * sum(self.leader_id in voter.deaths.dead_ids for voter in voters) > len(self.voters)
 
     def elect(self) -> None:
         """Start a new term, if a voter can reach a majority and has all their entries."""
@@ -224,6 +235,10 @@ class SimulatedQuorum:
         self._handler: Callable[[int, bytes], Awaitable[bytes]] | None = None
         self._role_callbacks: list[Callable[[RoleChange], None]] = []
         self._failure_callbacks: list[Callable[[BaseException], None]] = []
+        self._deaths_callbacks: list[Callable[[frozenset[int]], None]] = []
+        self.deaths = Deaths(self._report_deaths)
+        self._links: dict[int, SimulatedQuorum | None] = {}
+        """The process at the other end of each link that there has been; None while the link is closed."""
 
     @property
     def is_leader(self) -> bool:
@@ -247,6 +262,7 @@ class SimulatedQuorum:
     async def start(self) -> None:
         log = self._log
         log.nodes[self.node_id] = self
+        log.killed.discard(self.node_id)
         self._behind_until_s = log.loop.time() + log.rng.choice(BEHIND_S)
         if applied := self.journal.applied:
             self._restore(self.journal)
@@ -271,7 +287,44 @@ class SimulatedQuorum:
             self.foreign_leader_id = None
             if self.is_leader:
                 self._become(self.term, None)
+        self._look_at_links()
         loop.call_later(LOOK_S, self._check_lease)
+
+    def _look_at_links(self) -> None:
+        """Report to `deaths` what a transport would see. The link to a silent process or machine stays open."""
+        log, now_s = self._log, self._log.loop.time()
+        for node_id in sorted({*log.nodes, *self._links} - {self.node_id}):
+            peer = log.nodes.get(node_id)
+            if log._are_linked(self.node_id, node_id):
+                if self._links.get(node_id) is not peer:
+                    self._links[node_id] = peer
+                    self.deaths.on_linked(node_id, peer, now_s)
+            elif self._links.get(node_id) is not None and self._is_refused_by(node_id):
+                self._links[node_id] = None
+                self.deaths.on_unlinked(node_id, now_s)
+                self.deaths.on_refused(node_id)
+
+    def _is_refused_by(self, node_id: int) -> bool:
+        log = self._log
+        is_reachable = log.network.is_open(self.node_id, node_id) and log.network.is_open(node_id, self.node_id)
+        return (self.node_id, node_id) in log.rejected or (node_id in log.killed and is_reachable)
+
+    def _report_deaths(self) -> None:
+        for callback in self._deaths_callbacks:
+            self._log.loop.call_soon(callback, self.deaths.dead_ids)
+
+    @property
+    def unlinked_since_s(self) -> Mapping[int, float]:
+        return self.deaths.unlinked_since_s
+
+    def watch_for_deaths(self) -> None:
+        self.deaths.is_watching = True
+
+    def doubt_death(self, node_id: int) -> None:
+        self.deaths.doubt(node_id, self._log.loop.time())
+
+    def on_deaths_change(self, callback: Callable[[frozenset[int]], None]) -> None:
+        self._deaths_callbacks.append(callback)
 
     def on_leader(self, term: int, leader_id: int | None) -> None:
         """Handle a message from the leader."""

@@ -70,7 +70,10 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     _check_rights(batch)
     body_bytes = len(body) + (await _encode_by_schemas(context, batch) if isinstance(batch, SchemaAtomicBatch) else 0)
     deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
-    retries = Retries(lambda: context.is_draining or request.transport is None or request.transport.is_closing())
+    retries = Retries(
+        lambda: context.is_draining or request.transport is None or request.transport.is_closing(),
+        context.node.leader_changes,
+    )
     write = AtomicWrite(context, request.app[TRANSACTIONAL_IDS], batch, client_rights().identity.principal, retries)
     try:
         async with asyncio.timeout_at(deadline_s):

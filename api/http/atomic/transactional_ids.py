@@ -140,7 +140,7 @@ class TransactionalIds:
                 await one.abort(found.producer, retries)
 
     def _retries(self) -> Retries:
-        return Retries(lambda: self._context.is_draining)
+        return Retries(lambda: self._context.is_draining, self._context.node.leader_changes)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return self._tasks.start(work, "abort atomic batch")

@@ -106,7 +106,7 @@ def _state(text: str) -> str:
 async def _list_with_retries(context: Context, query: GroupQuery) -> list[GroupFacts]:
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
-    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=context.node.leader_changes)
     while True:
         try:
             return await _list_all(context, query)

@@ -75,7 +75,7 @@ async def at_coordinator(
         received = GroupRequest(request, context, group_of(request), await read_body(request, context.settings))
     loop = asyncio.get_running_loop()
     give_up_s = loop.time() + context.settings.leader_wait_s
-    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=context.node.leader_changes)
     while True:
         try:
             if makes_topic and not context.node.groups.has_topic:

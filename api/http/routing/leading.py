@@ -27,7 +27,7 @@ from api.http.protocol.errors import (
 )
 from api.http.routing.paths import leader_headers
 from broker.errors import OutcomeUnknownError
-from kraft.background.backoff import pause_after_s
+from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ async def at_leader(
     """Call `locally` with this node's replica, or `remotely` with the leader; errors of a `write` have an outcome."""
     loop = asyncio.get_running_loop()
     start_s = loop.time()
-    failures_count = 0  # no `Backoff`, since every write and read passes here and most need none
+    backoff: Backoff | None = None  # made at the first failure, since every write and read passes here
     in_doubt = False
     while True:
         last_leader = _current_leader(target, write)
@@ -86,11 +86,11 @@ async def at_leader(
             if in_doubt and error.outcome is not Outcome.WRITTEN:
                 error.outcome = Outcome.UNKNOWN
             may_retry = target.may_forward and (isinstance(error, StaleRouteError) or _is_repeatable(error, write))
-            pause_s = pause_after_s(failures_count, WAIT_FIRST_S, WAIT_MAX_S)
-            if not may_retry or loop.time() + pause_s - start_s > _retry_limit_s(target, wait_s, write, last_leader):
+            backoff = backoff or Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=target.context.node.leader_changes)
+            waited_s = loop.time() + backoff.next_s - start_s
+            if not may_retry or waited_s > _retry_limit_s(target, wait_s, write, last_leader):
                 raise
-        await asyncio.sleep(pause_s)
-        failures_count += 1
+        await backoff.pause()
 
 
 def _is_repeatable(error: ApiError, write: WriteKind | None) -> bool:

@@ -161,7 +161,7 @@ def _fail(failures: Failures, settlement: Settlement, span: tuple[int, int], fai
 async def _settle(context: Context, call: SettleJobs, failures: Failures) -> None:
     """Bring each verdict to its leader; for a while also to the next one."""
     loop, node, left = asyncio.get_running_loop(), context.node, call.settlements
-    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S)
+    backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=node.leader_changes)
     give_up_s = loop.time() + context.settings.leader_wait_s
     while left:
         image, by_leader = node.image, dict[int | None, list[Settlement]]()

@@ -147,7 +147,8 @@ class _Acquisition:
 
     async def run(self) -> None:
         """Acquire, or wait until the timeout; raises ApiError if no leader has answered by then."""
-        backoff, must_enlist = Backoff(WAIT_FIRST_S, WAIT_MAX_S), not self._node.groups.has_topic
+        backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=self._node.leader_changes)
+        must_enlist = not self._node.groups.has_topic
         while True:
             names = dict.fromkeys(self._wanted.topics)
             self.topics = [await topic_by_name_soon(self._context, name) for name in names]

@@ -294,7 +294,8 @@ class _Review:
 
     async def _ask(self, partition: SharedPartition, call: BrokerCall[CallAnswer]) -> CallAnswer:
         """Return the answer of the partition's leader; for a while also of the next one."""
-        node, loop, backoff = self._context.node, asyncio.get_running_loop(), Backoff(WAIT_FIRST_S, WAIT_MAX_S)
+        node, loop = self._context.node, asyncio.get_running_loop()
+        backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=node.leader_changes)
         give_up_s = loop.time() + self._context.settings.leader_wait_s
         while True:
             topic, message = node.image.topics.get(partition.topic_id), "a topic has been deleted meanwhile: try again"

@@ -100,7 +100,8 @@ class Tails:
                     self._keep(tail, found)
                     break
         except ApiError:
-            await asyncio.sleep(FAILED_PAUSE_S)  # then each stream reads for itself, and waits here again if it can
+            # Then each stream reads for itself, and waits here again if it can.
+            await self._context.node.leader_changes.sleep(FAILED_PAUSE_S)
         finally:
             held.release()
             if self._waits.get(tail) is wait:

@@ -12,6 +12,7 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
+from api.kafka.leaders import after_failover
 from broker.groups.host import GroupHost
 from broker.now_or_later import NowOrLater
 from broker.transactions.host import TransactionHost
@@ -42,7 +43,7 @@ def handle(
         return _answer(caller, header.api_version, request, refused)
     if not host.has_topic:
         return asyncio.ensure_future(_create_topic(caller, header.api_version, request, host))
-    return _answer(caller, header.api_version, request, host)
+    return after_failover(caller.listener.context.node, lambda: _answer(caller, header.api_version, request, host))
 
 
 async def _create_topic(

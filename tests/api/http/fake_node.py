@@ -38,6 +38,7 @@ from broker.schemas.client import SchemaClient
 from broker.schemas.coordinator import NoLog, RegistryCoordinator
 from broker.schemas.worker_process import WorkerProcess
 from broker.traffic_history import TrafficHistory
+from kraft.background.backoff import Alarm
 from kraft.background.tasks import Tasks
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
@@ -251,11 +252,12 @@ class FakeNode:
         self.clock = SystemClock()
         self.replication_tls = None
         self.tasks = Tasks(self.fail)
+        self.leader_changes = Alarm()
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
         self.groups = SimpleNamespace(groups=self._no_coordinator)
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
-        self.schemas = SchemaClient(registry.answer, self.tasks)
+        self.schemas = SchemaClient(registry.answer, self.tasks, self.leader_changes)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []

@@ -35,7 +35,7 @@ class OpenTransaction:
 
     def __init__(self, node, topic, name):
         self.node, self.topic = node, topic
-        self.id, self.retries = TransactionalId(node, name), Retries(lambda: False)
+        self.id, self.retries = TransactionalId(node, name), Retries(lambda: False, node.leader_changes)
 
     async def begin(self, values):
         """Each value is a record batch."""

@@ -152,7 +152,7 @@ async def test_a_consumer_that_leaves_takes_its_session_along(cluster: RealClust
 
 async def test_l1_a_write_waits_seconds_for_a_follower_whose_connection_has_ended(tmp_path: Path):
     """Not for the time that a slow one has, nor until the controller misses it."""
-    settings = ["replica.lag.time.max.ms=60000", "broker.session.timeout.ms=60000"]
+    settings = ["replica.lag.time.max.ms=60000", "broker.session.timeout.ms=60000", "fast.failover.enable=false"]
     async with RealCluster(tmp_path, 3, settings) as cluster:
         led = Led(cluster, await cluster.create("t", replicas=3, min_insync_replicas="2"))
         await until(lambda: [0, 0] == [end for _, end in led.states()])

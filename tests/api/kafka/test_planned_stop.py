@@ -34,6 +34,7 @@ SETTINGS = [
     "offsets.topic.replication.factor=3",
     "group.initial.rebalance.delay.ms=0",
     "broker.session.timeout.ms=60000",
+    "fast.failover.enable=false",
 ]
 FOR_EVER_S = 600.0
 

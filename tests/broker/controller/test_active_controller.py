@@ -24,6 +24,9 @@ class Quorum:
         self.term = 0
         self._callbacks: list[Callable[[RoleChange], None]] = []
 
+    def on_deaths_change(self, _callback: object) -> None:
+        pass
+
     def on_role_change(self, callback: Callable[[RoleChange], None]) -> None:
         self._callbacks.append(callback)
 

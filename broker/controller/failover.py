@@ -1,0 +1,75 @@
+"""What every node does when another one dies, apart from the controller's fence and the election of the quorum.
+
+It switches the quorum's watch for the sign of death on (`kraft/peers/deaths.py`), wakes the requests that wait for a
+new leader, and says which answers to Kafka clients must wait for one.
+
+Invariants: the watch begins at metadata version 5, because a node of an older release takes its session for a lease
+(S23). A broker that returns from an early fence without a restart was alive. Every node sees that in the image and
+then ignores that broker's signs, so the next controller does not repeat the mistake (L3).
+"""
+
+from typing import Final, NamedTuple
+
+from broker.node_context import NodeContext
+from metadata.delta import Delta
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+
+HOLD_S: Final = 0.7
+"""How long after the loss of a link an answer may wait for the successor of that node."""
+LISTED_S: Final = 3.0
+"""How long clients still see a broker that was fenced early. If one answer both drops a broker and moves its
+partitions, librdkafka can pause for a second."""
+
+
+class _EarlyFence(NamedTuple):
+    broker_epoch: int
+    seen_s: float
+
+
+class Failover:
+    """One node's view of the deaths of other nodes."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._early_fences: dict[int, _EarlyFence] = {}
+        self._leader_ids: tuple[int, set[int]] = (-1, set())
+        """The index of an image, and the brokers that its partitions name as their leaders."""
+        node.quorum.on_deaths_change(lambda _: node.leader_changes.ring())
+
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        node = self._node
+        is_allowed = image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION and node.config.fast_failover_enable
+        if is_allowed and (delta.metadata_version_changed or delta.changed_brokers):
+            node.quorum.watch_for_deaths()
+        for broker_id in delta.changed_brokers - {node.broker_id}:
+            broker = image.brokers.get(broker_id)
+            if broker is not None and broker.is_fenced_early:
+                self._early_fences.setdefault(broker_id, _EarlyFence(broker.epoch, node.loop.time()))
+            elif (fence := self._early_fences.pop(broker_id, None)) and broker and broker.epoch == fence.broker_epoch:
+                node.quorum.doubt_death(broker_id)
+        if delta.changed_brokers or delta.changed_partitions:
+            node.leader_changes.ring()
+
+    def lately_fenced_ids(self) -> list[int]:
+        """Return the brokers that were fenced early within `LISTED_S`."""
+        since_s = self._node.loop.time() - LISTED_S
+        return [broker_id for broker_id, fence in self._early_fences.items() if fence.seen_s > since_s]
+
+    def successor_wait_s(self) -> float:
+        """Return how much longer an answer that names leaders should wait, because one of them may just have died."""
+        since_s = self._node.loop.time() - HOLD_S
+        unlinked = self._node.quorum.unlinked_since_s.items()
+        waits_s = (at_s - since_s for broker_id, at_s in unlinked if at_s > since_s and self._leads(broker_id))
+        return max(waits_s, default=0.0)
+
+    async def wait_for_successors(self) -> None:
+        """Return when `successor_wait_s` is over: after the election, when the link is back, or after `HOLD_S`."""
+        while (wait_s := self.successor_wait_s()) > 0:
+            await self._node.leader_changes.sleep(max(wait_s, 0.001))
+
+    def _leads(self, broker_id: int) -> bool:
+        image = self._node.image
+        if self._leader_ids[0] != image.applied_index:
+            leader_ids = {partition.leader for topic in image.topics.values() for partition in topic.partitions}
+            self._leader_ids = image.applied_index, leader_ids
+        return broker_id in self._leader_ids[1]
