@@ -490,7 +490,7 @@ class Core(VoterChanges):
 
     def contradicts_observer(self, applied_index: int, command_index: int, command_crc: int) -> bool:
         """Whether an observer that has applied this much, and this command last, has another history (S22)."""
-        # Once the voters are in the log, they may have elected another leader although this one seems followed (S23).
+        # Once the voters are in the log, they may have elected another leader although this one seems followed (S24).
         if self.is_followed and not self.voters.is_logged and self.journal.last_index < applied_index:
             return True
         if not self.journal.first_index < command_index <= self.applied:

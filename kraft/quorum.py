@@ -36,7 +36,7 @@ class MetadataQuorum(Protocol):
         """Whether this node leads and a majority had contact with it within the minimum election timeout, so that they
         ignore every candidate.
 
-        This is no proof: voters that take this node for dead elect another one sooner (S23). A `barrier` is one.
+        This is no proof: voters that take this node for dead elect another one sooner (S24). A `barrier` is one.
         """
 
     @property

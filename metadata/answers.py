@@ -58,7 +58,7 @@ class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
     should_shut_down: bool
     is_certain: bool = True
     """A majority of voters followed this controller when it answered (S15). Only a false sign of death lets another
-    controller be active at that time (S23)."""
+    controller be active at that time (S24)."""
     troubles: ClusterTroubles = NO_TROUBLES
     may_hand_over: bool = False
     """The broker's clients wait, so it must hand its leaderships over (`overload_handover`); True only once."""

@@ -80,7 +80,7 @@ class Broker(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     mark: BrokerMark | UnsetType = UNSET
     """From metadata version 4 on, and after a recovery."""
     is_fenced_early: bool | UnsetType = UNSET
-    """From metadata version 5 on: it was fenced because it seemed dead, before its session had ended (S23)."""
+    """From metadata version 5 on: it was fenced because it seemed dead, before its session had ended (S24)."""
 
     @property
     def in_service(self) -> bool:

@@ -4,7 +4,7 @@ It switches the quorum's watch for the sign of death on (`kraft/peers/deaths.py`
 new leader, and says which answers to Kafka clients must wait for one.
 
 Invariants: the watch begins at metadata version 5, because a node of an older release takes its session for a lease
-(S23). A broker that returns from an early fence without a restart was alive. Every node sees that in the image and
+(S24). A broker that returns from an early fence without a restart was alive. Every node sees that in the image and
 then ignores that broker's signs, so the next controller does not repeat the mistake (L3).
 """
 

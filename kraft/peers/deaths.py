@@ -4,7 +4,7 @@ When a process dies, the kernel closes its connections, and its port refuses new
 the *sign of death*. A machine that loses its power gives no sign, and is left to the timeouts.
 
 The sign can lie: a firewall that rejects, or a proxy that restarts, looks the same while the node lives. So no
-invariant may rest on it (S23). If the same process comes back after a sign, the sign has lied, and further signs of
+invariant may rest on it (S24). If the same process comes back after a sign, the sign has lied, and further signs of
 that node are ignored for `DOUBT_S`. Otherwise a link that breaks again and again would move leaders each time (L3).
 
 Pure: no disk, no clock, no network.

@@ -5,7 +5,7 @@ brokers that have sent it a heartbeat, and fences a broker that sends none withi
 is in the image, changed through the log.
 
 A broker with the sign of death (`kraft/peers/deaths.py`) is fenced early, without the timeout. Since the sign can lie,
-only a minority of the brokers is fenced so, and such a broker keeps its node id for the whole session (S23).
+only a minority of the brokers is fenced so, and such a broker keeps its node id for the whole session (S24).
 
 Every proposal has preconditions, so it is harmless when repeated, late, or made by two controllers.
 """

@@ -1,4 +1,4 @@
-"""The controller fences a broker with the sign of death at once, and stays safe when that sign lies (S23)."""
+"""The controller fences a broker with the sign of death at once, and stays safe when that sign lies (S24)."""
 
 import pytest
 
