@@ -45,6 +45,7 @@ from broker.handovers.preferred_handover import PreferredHandover
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
+from broker.leader_confirmations import LeaderConfirmations
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
 from broker.quorum_membership import hand_quorum_over, update_peers
@@ -418,6 +419,7 @@ class Node:
             on_damage=self._damage_reports.report,
             is_up_to_date=lambda: self._session.is_up_to_date(self.clock.monotonic_ms()),
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
+            confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
             on_set_aside=self._directories.on_set_aside,
             store=self.remote,
             unserved=self.unserved,

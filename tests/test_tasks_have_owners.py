@@ -19,6 +19,7 @@ AWAITED_BY_THEIR_CALLER = {
     "api/kafka/order/request_order.py": {"answer", "answer_long"},
     "api/kafka/records/fetch.py": {"begin"},
     "broker/controller/controller_link.py": {"_attempt"},
+    "broker/groups/host.py": {"confirm_offsets"},
     "broker/now_or_later.py": {"on_answer"},
     "broker/steps.py": {"gather", "first_results", "begin"},
     "kraft/background/tasks.py": {"start"},

@@ -206,6 +206,11 @@ class Shard(ABC, Generic[Core]):
         future.add_done_callback(lambda done: self._cancel_call(key, call) if done.cancelled() else None)
         return future
 
+    async def confirm(self) -> None:
+        """Raise NOT_COORDINATOR unless it is certain that no other broker has coordinated before this call (S23)."""
+        if not (self.leads and await self.replica.is_confirmed()):
+            raise not_coordinator()
+
     def execute(self, event: Callable[[Core, Now], Result]) -> Result:
         """Call the core and return its result."""
         result = event(self.core, self.now())

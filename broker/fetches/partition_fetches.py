@@ -6,6 +6,8 @@ session or a wait outlives the ACLs that allowed it. Invariants:
 - a fetch is answered once, at its deadline at the latest (L1); an error or a diverging epoch ends the wait at once;
 - a consumer's fetch that is empty only because the leader has not synced acknowledged records (acks=1) waits for the
   sync;
+- a consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23),
+  which may outlast the deadline;
 - if a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`;
 - if any partition has records, the answer has at least one batch, whatever `max_bytes` says, so clients make progress;
 - a partition is skipped only if nothing has happened since its last read. All are read at least every `read_all_s`,
@@ -263,7 +265,7 @@ class PartitionFetches:
             fetched.mark_all_unread()
         reading = _Reading(self, fetched, bounds)
         reading.read()
-        if not reading.rest and (
+        if not (reading.rest or reading.doubts) and (
             reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync)
         ):
             return respond(reading.answers)
@@ -357,6 +359,7 @@ class _Reading:
         "_size_bytes",
         "answers",
         "bounds",
+        "doubts",
         "fetched",
         "must_answer",
         "rest",
@@ -368,6 +371,8 @@ class _Reading:
         self.bounds = bounds
         self.answers: Answers = {}
         self.must_answer = False
+        self.doubts: list[tuple[FetchedPartition, Replica, asyncio.Future[bool]]] | None = None
+        """The partitions whose results hold only if their leaders are confirmed; None while there is none."""
         self.rest: list[FetchedPartition] = []
         """The partitions that the last `read` has left for the next one."""
         self._has_read = False
@@ -420,6 +425,8 @@ class _Reading:
             found = answered.fetched
             if found is None or found.diverging is not None:
                 self.must_answer = True
+                if not is_follower:
+                    self._doubt(partition, answered)
                 fetched.on_read(partition, had_its_turn=True, has_more=True)
                 continue
             size_bytes = len(found.slice.data)
@@ -431,6 +438,29 @@ class _Reading:
             if is_follower and self._has_read:
                 fetched.unread.setdefault(partition)  # a follower's progress counts with its next request
         self._has_read = self._has_read or not self.rest
+
+    def _doubt(self, partition: FetchedPartition, answered: FetchResult) -> None:
+        """Have the leader confirmed if the result would make a consumer give up a position beyond this log's end."""
+        replica, refused = partition.replica, answered.refused
+        if replica is None or not (refused is None or refused.code is ErrorCode.OFFSET_OUT_OF_RANGE):
+            return
+        is_below_start = refused is not None and partition.position.fetch_offset < replica.earliest_offset
+        if not is_below_start and (confirmation := replica.confirmation()) is not None:
+            self.doubts = self.doubts or []
+            self.doubts.append((partition, replica, confirmation))
+
+    def open_doubt(self) -> asyncio.Future[bool] | None:
+        """Return a confirmation that is still under way."""
+        for _, _, confirmation in reversed(self.doubts or []):
+            if not confirmation.done():
+                return confirmation
+        return None
+
+    def refuse_unconfirmed(self) -> None:
+        """Send the consumer to look for the leader of each partition whose confirmation has not succeeded by now."""
+        for partition, replica, confirmation in self.doubts or []:
+            if not (confirmation.done() and confirmation.result()):
+                self.answers[partition] = FetchResult(None, replica.unconfirmed_error())
 
     def _next_partitions(self) -> list[FetchedPartition]:
         unread = self.fetched.unread
@@ -485,7 +515,7 @@ class _WaitingFetch:
         waiting[self] = None
         reading.fetched.waiting = self
         reading.fetched.watch()
-        if reading.rest:
+        if reading.rest or reading.doubts:
             self._again = loop.call_soon(self._read_again)
         elif is_idle and reading.has_new_offsets:
             self.end_soon()
@@ -528,9 +558,12 @@ class _WaitingFetch:
         reading = self._reading
         if not reading.rest:
             self._has_changed = False
-        reading.read()
+        if reading.rest or not reading.doubts:  # another read would raise the same doubts again
+            reading.read()
         if reading.rest:
             self._again = self._loop.call_soon(self._read_again)
+        elif (confirmation := reading.open_doubt()) is not None:
+            confirmation.add_done_callback(self._on_confirmation)
         elif (
             reading.is_enough
             or (self._is_over and not reading.lacks_own_sync)
@@ -544,7 +577,11 @@ class _WaitingFetch:
             if self._has_changed:  # since the first step of this reading
                 self.on_change()
 
+    def _on_confirmation(self, _: "asyncio.Future[bool]") -> None:
+        self._read_again()
+
     def _answer(self) -> None:
+        self._reading.refuse_unconfirmed()
         self.future.set_result(self._respond(self._reading.answers))
         if self._reading.fetched.waiting is self:
             self._reading.fetched.waiting = None

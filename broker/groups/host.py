@@ -101,6 +101,16 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         has_followers = state is not None and len(state.replicas) > 1
         return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())
 
+    def confirm_offsets(self, shard: GroupShard, *, stable: bool) -> NowOrLater[ErrorCode]:
+        """NONE if the offsets that were just read from the shard include every acknowledged commit (S23).
+
+        `stable`: a consumer that reads transactions starts at them, so they are confirmed before metadata version 5
+        too, by a write (T5).
+        """
+        if stable and self.must_confirm(shard):
+            return asyncio.ensure_future(shard.confirm_leadership())
+        return shard.when_confirmed(ErrorCode.NONE)
+
     # ---- requests of members
 
     def join(self, joining: Joining) -> NowOrLater[JoinGroupResponse]:
@@ -117,7 +127,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return _or_refusal(answer, SyncGroupResponse)
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
-        """Handle a heartbeat; raises as `shard`."""
+        """Handle a heartbeat; raises as `shard`. A caller confirms a final refusal before it passes that on (S23)."""
         shard = self.shard(group_id)
         code = shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
         if code or shard.core.effects.writes:  # in a group of KIP-848 it may set a deadline, or assign

@@ -13,7 +13,7 @@ from broker.groups.offsets import TopicPartition
 from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record, read_record
 from broker.node_context import NodeContext
-from broker.now_or_later import result_of
+from broker.now_or_later import NowOrLater, result_of, then
 from broker.replication.replica import Replica
 from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
@@ -24,6 +24,21 @@ FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
 """A record that changes nothing, since it deletes an offset that cannot exist. `confirm_leadership` writes it."""
 NO_CHANGE_BYTES: Final = 128
+FINAL_CODES: Final = frozenset(
+    {
+        ErrorCode.FENCED_INSTANCE_ID,
+        ErrorCode.FENCED_MEMBER_EPOCH,
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        ErrorCode.GROUP_MAX_SIZE_REACHED,
+        ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+        ErrorCode.ILLEGAL_GENERATION,
+        ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+        ErrorCode.NON_EMPTY_GROUP,
+        ErrorCode.UNKNOWN_MEMBER_ID,
+        ErrorCode.UNRELEASED_INSTANCE_ID,
+    }
+)
+"""Refusals that end a client, take its partitions away or fail a command, and that depend on the group's state."""
 
 
 class GroupShard(Shard[GroupCoordinator]):
@@ -95,6 +110,22 @@ class GroupShard(Shard[GroupCoordinator]):
         self._carry_out()
         return appended
 
+    def _deliver(self, call: Call[Any], answer: object) -> None:
+        """Hold a final refusal back until it is certain that no successor knows the group better (S23)."""
+        deliver = super()._deliver
+        if _is_final(answer) and (confirmation := self.replica.confirmation()) is not None:
+            confirmation.add_done_callback(
+                lambda done: deliver(call, answer if done.result() else ErrorCode.NOT_COORDINATOR)
+            )
+        else:
+            deliver(call, answer)
+
+    def when_confirmed(self, code: ErrorCode) -> NowOrLater[ErrorCode]:
+        """Return `code` once this shard is confirmed as the coordinator, or else NOT_COORDINATOR (S23)."""
+        if (confirmation := self.replica.confirmation()) is None:
+            return code
+        return then(confirmation, lambda is_confirmed: code if is_confirmed else ErrorCode.NOT_COORDINATOR)
+
     def must_confirm(self, *, may_be_moved: bool) -> bool:
         """Whether another broker may coordinate by now, and have offsets that this shard lacks (T5).
 
@@ -142,3 +173,12 @@ class GroupShard(Shard[GroupCoordinator]):
         """The client of this call has disconnected."""
         if self._futures.pop(call, None) is not None and not self.is_over:
             self.execute(lambda core, now: core.cancel_call(group_id, call, now))
+
+
+def _is_final(answer: object) -> bool:
+    """Whether an answer of the core has one of `FINAL_CODES`: as itself, for a partition, or as an attribute."""
+    if isinstance(answer, dict):
+        return not FINAL_CODES.isdisjoint(answer.values())
+    if isinstance(answer, RefusedError):
+        return answer.code in FINAL_CODES
+    return (answer if isinstance(answer, ErrorCode) else getattr(answer, "error_code", None)) in FINAL_CODES

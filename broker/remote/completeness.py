@@ -47,6 +47,9 @@ async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets)
     deadline_s, pace = context.now_s + call.wait_s, Pace()
     await context.reconciler.wait_until_idle()
     waiting = [replica for replica in context.reconciler.replicas.values() if replica.log.config.remote_storage_enable]
+    # S23: with the high watermark of a replaced leader, a checkpoint that lacks records would pass for complete.
+    confirmations = [replica.confirmation() for replica in waiting]
+    waiting = [replica for replica, doubt in zip(waiting, confirmations, strict=True) if doubt is None or await doubt]
     ends: dict[Key, PartitionEnd] = {}
     while True:
         unstable = []

@@ -6,6 +6,8 @@ synced, and answered when the high watermark passes it. Invariants:
 - S4/S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
   append still succeeds if the next leader has the batch and commits it. Otherwise its outcome is unknown, not failed
   (S15).
+- S23: the coroutines confirm the leadership before they refuse by the log's end; callers of `append_now` and
+  `fetch_now` must do that themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
 """
 
@@ -23,6 +25,7 @@ from broker.errors import (
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetched import Fetched
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
+from broker.replication.replica_context import rests_on_log_end
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.stored_records import StoredRead, freed_newest_ms
 from broker.replication.write_admission import check_write
@@ -65,9 +68,14 @@ class Replica(ReplicaRole):
         `in_transaction`: the caller has verified the transaction; otherwise transactional batches are refused.
         Raises RefusedError (nothing was written), or OutcomeUnknownError with acks=-1 (written, not yet committed).
         """
-        appended = self.append_now(
-            buffer, acks=acks, expected_offset=expected_offset, checked=checked, in_transaction=in_transaction
-        )
+        try:
+            appended = self.append_now(
+                buffer, acks=acks, expected_offset=expected_offset, checked=checked, in_transaction=in_transaction
+            )
+        except RefusedError as refused:
+            if rests_on_log_end(refused):
+                await self.confirm()
+            raise
         if acks == ACKS_ALL and self.log.high_watermark <= appended.last_offset:
             await self._wait_until_committed(appended, timeout_ms)
         return appended
@@ -159,7 +167,9 @@ class Replica(ReplicaRole):
             raise MirrorStateError(f"topic {self.topic!r} has no mirror.source, so its leader assigns the offsets")
         check_write(leader, self._context, log, needs_all=True, is_handing_over=self._holds_writes)
         if expected_offset != log.log_end_offset:
-            raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
+            unexpected = ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
+            await self.confirm()
+            raise unexpected
         for batch in batches:
             stamp(buffer, batch.position, base_offset=batch.base_offset, leader_epoch=leader.leader_epoch)
         try:
@@ -175,6 +185,8 @@ class Replica(ReplicaRole):
         if log.high_watermark < end_offset:
             awaited = appended or AppendResult(log.high_watermark, end_offset - 1, 0, -1)
             await self._wait_until_committed(awaited, timeout_ms)
+        elif appended is None:  # no commit proves that the partition ends here
+            await self.confirm()
         return end_offset
 
     def _disk_failure(self, error: OSError) -> OutcomeUnknownError:
@@ -241,6 +253,8 @@ class Replica(ReplicaRole):
         Raises RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER,
         or `StoreUnavailableError`: it also waits for the store, since an empty answer would mean the end.
         """
+        if offset > self.log.log_end_offset and self.is_leader:
+            await self.confirm()
         fetched = self.fetch_now(offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets)
         began_ms = self._context.clock.monotonic_ms()
         while fetched.slice.next_offset <= offset < self.log.log_start_offset:

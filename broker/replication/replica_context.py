@@ -1,12 +1,14 @@
 """What all replicas of a broker share, and the errors for clients of a leader that may have been replaced.
 
 Such a leader cannot commit a write (S2, S7), but it could refuse one wrongly: its own log end may be out of date, and
-the new leader might accept the request. So it sends the client to look for the leader instead.
+the new leader might accept the request. So it sends the client to look for the leader instead: at once if its session
+has ended, and otherwise if it can't confirm that it still leads (S23).
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from broker.async_purgatory import AsyncPurgatory
@@ -23,6 +25,21 @@ from wire.errors import ErrorCode, RefusedError
 
 BY_THE_LOG_END: Final = frozenset({ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.OFFSET_OUT_OF_RANGE})
 """Refusals that depend on the leader's log end and that clients take as final, like that of an `expected_offset`."""
+_FINAL_FOR_WRITERS: Final = BY_THE_LOG_END | {ErrorCode.DUPLICATE_SEQUENCE_NUMBER, ErrorCode.INVALID_TXN_STATE}
+
+
+def rests_on_log_end(error: RefusedError | OutcomeUnknownError) -> bool:
+    """Whether a writer takes this refusal as final, although a later leader with a longer log might not give it."""
+    return error.code in _FINAL_FOR_WRITERS or isinstance(error, ExpectedOffsetError)
+
+
+class Leadership(NamedTuple):
+    """This broker's leadership of a partition in one leader epoch."""
+
+    key: tuple[UUID, int]
+    epoch: int
+    successors: frozenset[int]
+    """The brokers that the controller could elect in its place."""
 
 
 class LeadingReplica(Protocol):
@@ -66,7 +83,9 @@ class ReplicaContext:
     is_up_to_date: Callable[[], bool]
     """Whether this broker's image is recent enough to know all its leaderships (`ControllerSession.is_up_to_date`)."""
     has_live_session: Callable[[], bool]
-    """Whether the controller can't have fenced this broker (`ControllerSession.is_live`)."""
+    """Whether the controller can't have fenced this broker for its silence (`ControllerSession.is_live`)."""
+    confirm: Callable[[Leadership], asyncio.Future[bool] | None] = lambda _: None
+    """See `LeaderConfirmations.confirm`."""
     on_set_aside: Callable[[], None] = lambda: None
     """Records were set aside for good (S21)."""
     store: StoredRecords | None = None

@@ -5,13 +5,14 @@ Invariants: the high watermark moves only as the leader says (S2), and a request
 (S7). The last stable offset passes records only when the high watermark moves, so its readers wait for the same key.
 """
 
+import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 from uuid import UUID
 
 from broker.event_log import logger
 from broker.replication.leader import FollowerState, PartitionLeader
-from broker.replication.replica_context import ReplicaContext
+from broker.replication.replica_context import Leadership, ReplicaContext
 from broker.replication.stored_records import StoredRecords, earliest_offset
 from broker.replication.write_admission import is_cut_off
 from logstore.partition_log import PartitionLog
@@ -182,6 +183,38 @@ class ReplicaRole:
         paused.
         """
         return self._leader is not None and bool(self._leader.electable_replicas) and not self._context.is_up_to_date()
+
+    def confirmation(self) -> asyncio.Future[bool] | None:
+        """Begin to confirm that no other broker has led before this call; None if there is no doubt of that (S23).
+
+        Call it before an answer that clients take as final and that no committed write proves. If the future is true,
+        what this replica knew at the call, or learns later in this epoch, includes all that was acknowledged before.
+        """
+        leader = self._leader
+        if leader is None:
+            refused: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+            refused.set_result(False)
+            return refused
+        # A replica whose return to the in-sync replicas was requested may have been accepted, and then elected.
+        successors = (leader.maximal_in_sync_replicas | leader.electable_replicas) - {self._context.broker_id}
+        return self._context.confirm(Leadership(self.key, leader.leader_epoch, successors)) if successors else None
+
+    async def is_confirmed(self) -> bool:
+        """Wait for the result of a new `confirmation`, which takes about a millisecond in a healthy cluster."""
+        confirmation = self.confirmation()
+        return confirmation is None or await confirmation
+
+    async def confirm(self) -> None:
+        """Raise NOT_LEADER_OR_FOLLOWER unless `is_confirmed`."""
+        if not await self.is_confirmed():
+            raise self.unconfirmed_error()
+
+    def unconfirmed_error(self) -> RefusedError:
+        return RefusedError(
+            ErrorCode.NOT_LEADER_OR_FOLLOWER,
+            f"broker {self._context.broker_id} can't confirm that it still leads {self.name}: nothing was done, ask "
+            "again for its leader",
+        )
 
     def follower_states(self) -> tuple[FollowerState, ...]:
         """The leader's view of its followers; empty on followers."""

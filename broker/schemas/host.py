@@ -159,6 +159,8 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
     async def _answer(self, call: BrokerCall[Any]) -> Any:
         shard = self.shard_at(0)
+        if not isinstance(call, calls.GetSchemas):  # S23: all but the schema of an id may have changed at a successor
+            await shard.confirm()
         with calls.refusals_as_sent(), self._for_client_of(call):
             try:
                 async with asyncio.timeout(calls.ANSWER_S):
@@ -176,6 +178,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
                 raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "see the coordinator's log") from None
         if isinstance(call, calls.GetSchemas) and None in answer:
             _check_not_replaced(shard)
+            await shard.confirm()
         elif isinstance(call, calls.DeleteVersions) and call.permanent:
             brokers = [broker.broker_id for broker in self._node.image.brokers.values() if not broker.fenced]
             await asyncio.gather(*map(self._make_forget, brokers))

@@ -1,7 +1,9 @@
 """The transactions that this broker coordinates: a shard for each partition of `__transaction_state` that it leads.
 
 Requests raise RefusedError with the codes of Kafka's newest versions. After one of `RETRIABLE` the request may have
-taken effect, and the caller repeats it. Nothing is served before every broker knows markers (metadata version 3).
+taken effect, and the caller repeats it. Every other answer follows a committed write or a confirmation that this broker
+still coordinates (S23), except that a transaction has a partition: the partition's leader checks that answer's epoch.
+Nothing is served before every broker knows markers (metadata version 3).
 """
 
 import asyncio
@@ -30,7 +32,7 @@ from broker.transactions.calls import (
 )
 from broker.transactions.coordinator import TransactionAnswer, TransactionCoordinator
 from broker.transactions.shard import TransactionShard
-from broker.transactions.transaction import Transaction
+from broker.transactions.transaction import ENDING, Transaction
 from broker.transactions.transitions import check_not_ending
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
@@ -122,21 +124,28 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
 
     async def add_partitions(self, asked: AddPartitions) -> Membership:
         """The caller has found the partitions in its image."""
-        epoch, image = self._shard_of(asked.transactional_id).leader_epoch, self._node.image
+        shard, image = self._shard_of(asked.transactional_id), self._node.image
         for one in asked.partitions:
             if image.partition(one.topic_id, one.partition) is None:  # its marker would be left out, as if deleted
                 reason = f"the coordinator does not know {one.topic}-{one.partition}: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
         transaction = await self._ask(TransactionCoordinator.add_partitions, asked)
-        return Membership(epoch, tuple(one for one in asked.partitions if one not in transaction.partitions))
+        if missing := tuple(one for one in asked.partitions if one not in transaction.partitions):
+            await shard.confirm()  # a successor may have added them
+        return Membership(shard.leader_epoch, missing)
 
     async def end(self, asked: EndTransaction) -> Producer:
         return (await self._ask(TransactionCoordinator.end, asked)).next_producer
 
     async def await_end(self, asked: AwaitEnd) -> Transaction:
+        shard = self._shard_of(asked.transactional_id)
+        known = shard.core.transactions.get(asked.transactional_id)
+        if known is not None and known.state not in ENDING:  # else the answer waits for a write, which is proof enough
+            await shard.confirm()
         return await self._ask(TransactionCoordinator.await_end, asked)
 
     async def abort(self, asked: AbortTransaction) -> Transaction:
+        await self._shard_of(asked.transactional_id).confirm()
         self.describe(asked.transactional_id)
         return await self._ask(TransactionCoordinator.abort, asked)
 
@@ -169,4 +178,6 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
             return answer
         if not isinstance(answer, RefusedError) or (answer.code in _FENCING and shard.replica.may_be_replaced):
             raise not_coordinator()
+        if answer.code not in RETRIABLE:
+            await shard.confirm()
         raise RefusedError(answer.code, answer.message)

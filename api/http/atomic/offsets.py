@@ -87,6 +87,8 @@ async def commit_consumed(context: Context, instances: Instances, asked: CommitC
     except TimeoutError:
         raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the group's offsets were not written in time") from None
     except ApiError as error:
+        # S23: at a successor the instance may exist, and an earlier attempt of this write may have been committed.
+        await context.node.groups.shard(asked.offsets.consumer_group_id).confirm()
         if instance is not None and error.status == 409:  # the client drops the batch, and reads its records again
             instance.rewind(_ranges_of(asked))
         return OffsetsRefusal(error.status, error.error_code, error.message, error.details)

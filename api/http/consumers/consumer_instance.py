@@ -324,7 +324,7 @@ class ConsumerInstance:
 
     async def _confirm_offsets(self) -> ApiError | None:
         """Return an error if the offsets that were read may be outdated, since another broker may coordinate (T5)."""
-        if self._context.node.groups.must_confirm(self._shard) and await self._shard.confirm_leadership():
+        if await result_of(self._context.node.groups.confirm_offsets(self._shard, stable=True)):
             message = f"this node can't confirm that it still coordinates group {self.group_id!r}: try again"
             return ApiError(503, RETRIABLE, message)
         return None

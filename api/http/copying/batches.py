@@ -117,7 +117,8 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     from broker.copying.next_object import LastBatch, read_next_object  # noqa: PLC0415 - see the package
 
     await wait_for_leader_syncs([replica], context.node.purgatory)
-    if replica.is_cut_off:  # its successor may have later records, and the backup would take itself for complete
+    # A successor may have later records, and the backup would take itself for complete, or for another history (S23).
+    if replica.is_cut_off or not await replica.is_confirmed():
         raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: try again")
     last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
     max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)

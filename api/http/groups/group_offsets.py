@@ -29,7 +29,7 @@ from api.http.protocol.group_errors import (
 )
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.coordinating import GroupRequest, at_coordinator, confirm_coordinator
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import check_partition
 from api.http.routing.resources import Links
@@ -140,6 +140,7 @@ async def list_offsets(request: web.Request) -> web.StreamResponse:
 async def _list(received: GroupRequest) -> web.StreamResponse:
     group, rights, links = find_group(received), client_rights(), Links(received.request)
     offsets = await sort(list(group.offsets))
+    await confirm_coordinator(received)  # a client may go on reading at these offsets
     data = (
         _resource(
             CommittedOffsetData,

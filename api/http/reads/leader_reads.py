@@ -283,6 +283,8 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
         await wait_for_leader_syncs([replica], context.node.purgatory)
         start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0:
+        if start > replica.log.log_end_offset:
+            await replica.confirm()  # S23: its successor may have this offset
         fetched = _offsets_only(replica, start)
     else:
         fetched = await _read_visible(context, replica, start, wanted)

@@ -113,6 +113,14 @@ async def while_connected(request: web.Request, work: Coroutine[Any, Any, T]) ->
         task.cancel()
 
 
+async def confirm_coordinator(received: GroupRequest) -> None:
+    """Raise StaleRouteError unless it is certain that no other broker has coordinated the group by now (S23)."""
+    try:
+        await received.context.node.groups.shard(received.group_id).confirm()
+    except RefusedError as refused:
+        raise coordinator_unavailable(refused.message) from None
+
+
 async def _make_topic(context: Context) -> None:
     try:
         await context.node.groups.make_topic()
@@ -140,7 +148,12 @@ async def _try(
     except RefusedError as refused:
         raise coordinator_unavailable(refused.message) from None
     if is_here:
-        return await work(received)
+        try:
+            return await work(received)
+        except ApiError as error:
+            if error.status in (404, 409):  # a successor may have the group, the member or the instance
+                await confirm_coordinator(received)
+            raise
     if is_forwarded(request):
         raise coordinator_unavailable(f"this broker does not coordinate the group, broker {coordinator.broker_id} does")
     return await _forward(received, coordinator, is_repeatable=is_repeatable, timeout_s=wait_s + WORK_S)

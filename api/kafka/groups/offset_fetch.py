@@ -19,7 +19,7 @@ from msgspec.structs import astuple
 from api.kafka.context import Caller
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
-from broker.now_or_later import NowOrLater
+from broker.now_or_later import NowOrLater, result_of
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_OFFSET
@@ -54,7 +54,7 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -
     version, stable = header.api_version, request.require_stable
     queries = request.groups if version >= MANY_SINCE else [_only_query(request)]
     node, groups = caller.listener.context.node, []
-    doubtful: dict[GroupShard, list[str]] = {}
+    by_shard: dict[GroupShard, list[str]] = {}
     for query in queries:
         try:
             shard = node.groups.shard(query.group_id)
@@ -62,10 +62,10 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -
             groups.append(OffsetFetchResponseGroup(query.group_id, error_code=refused.code))
             continue
         groups.append(_group(shard, node.image, version, query, stable=stable))
-        if stable and node.groups.must_confirm(shard):
-            doubtful.setdefault(shard, []).append(query.group_id)
-    if doubtful:
-        return asyncio.ensure_future(_when_confirmed(version, queries, groups, doubtful))
+        by_shard.setdefault(shard, []).append(query.group_id)
+    doubts = [(node.groups.confirm_offsets(shard, stable=stable), ids) for shard, ids in by_shard.items()]
+    if any(code is not ErrorCode.NONE for code, _ in doubts):
+        return asyncio.ensure_future(_when_confirmed(version, queries, groups, doubts))
     return _response(version, queries, groups)
 
 
@@ -80,16 +80,13 @@ async def _when_confirmed(
     version: int,
     queries: list[OffsetFetchRequestGroup],
     groups: list[OffsetFetchResponseGroup],
-    doubtful: Mapping[GroupShard, list[str]],
+    doubts: list[tuple[NowOrLater[ErrorCode], list[str]]],
 ) -> OffsetFetchResponse:
-    """Answer once the coordinator is confirmed: a consumer that starts at an old offset reads records twice (T5)."""
-    codes = await asyncio.gather(*(shard.confirm_leadership() for shard in doubtful))
-    refused = {
-        group_id: OffsetFetchResponseGroup(group_id, error_code=code)
-        for code, group_ids in zip(codes, doubtful.values(), strict=True)
-        for group_id in group_ids
-        if code
-    }
+    """Answer once the coordinators are confirmed: a consumer that starts at an old offset reads records twice (T5)."""
+    refused: dict[str, OffsetFetchResponseGroup] = {}
+    for confirmation, group_ids in doubts:
+        if code := await result_of(confirmation):
+            refused |= {group_id: OffsetFetchResponseGroup(group_id, error_code=code) for group_id in group_ids}
     return _response(version, queries, [refused.get(group.group_id, group) for group in groups])
 
 

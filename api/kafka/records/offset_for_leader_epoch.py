@@ -3,10 +3,13 @@
 2: the client's leader epoch. 3: the replica id. 4: flexible. Followers get the same from Fetch (KIP-595).
 """
 
+import asyncio
+
 from api.kafka.context import Caller
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
+from broker.now_or_later import NowOrLater, then
 from metadata.image import Image
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -17,25 +20,47 @@ from wire.messages.offset_for_leader_epoch import (
 )
 
 
-def handle(caller: Caller, _: RequestHeader, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse:
+def handle(
+    caller: Caller, _: RequestHeader, request: OffsetForLeaderEpochRequest
+) -> NowOrLater[OffsetForLeaderEpochResponse]:
     image = caller.listener.context.node.image
-    return OffsetForLeaderEpochResponse(
-        topics=[
-            OffsetForLeaderTopicResult(
-                topic.topic, [_end_offset(caller, image, topic.topic, asked) for asked in topic.partitions]
-            )
-            for topic in request.topics
-        ]
-    )
+    doubts: dict[tuple[str, int], asyncio.Future[bool]] = {}
+    topics = [
+        OffsetForLeaderTopicResult(
+            topic.topic, [_end_offset(caller, image, topic.topic, asked, doubts) for asked in topic.partitions]
+        )
+        for topic in request.topics
+    ]
+
+    def when_confirmed(_: object) -> OffsetForLeaderEpochResponse:
+        for topic in topics:
+            for position, answer in enumerate(topic.partitions):
+                if (doubt := doubts.get((topic.topic, answer.partition))) is not None and not doubt.result():
+                    refusal = OffsetForLeaderPartitionResult(ErrorCode.NOT_LEADER_OR_FOLLOWER, answer.partition)
+                    topic.partitions[position] = refusal
+        return OffsetForLeaderEpochResponse(topics=topics)
+
+    if doubts:
+        return then(asyncio.gather(*doubts.values()), when_confirmed)
+    return OffsetForLeaderEpochResponse(topics=topics)
 
 
 def _end_offset(
-    caller: Caller, image: Image, name: str, asked: OffsetForLeaderPartition
+    caller: Caller,
+    image: Image,
+    name: str,
+    asked: OffsetForLeaderPartition,
+    doubts: dict[tuple[str, int], asyncio.Future[bool]],
 ) -> OffsetForLeaderPartitionResult:
+    """Answer one query; adds to `doubts` if the answer holds only once the leader is confirmed."""
     try:
         topic = topic_by_name(image, name)
         replica = led_replica(caller, topic, asked.partition, current_leader_epoch=asked.current_leader_epoch)
         epoch, end_offset = replica.end_offset_for_epoch(asked.leader_epoch)
     except RefusedError as refused:
         return OffsetForLeaderPartitionResult(code_by_name(refused.code), asked.partition)
+    # S23: a replaced leader has all committed records of its own epoch and of earlier ones, so only its answer for a
+    # later epoch could make a consumer believe in a truncation.
+    if asked.leader_epoch > replica.leader_epoch and (confirmation := replica.confirmation()) is not None:
+        doubts[name, asked.partition] = confirmation
     return OffsetForLeaderPartitionResult(0, asked.partition, epoch, end_offset)

@@ -25,6 +25,7 @@ from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, w
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
+from broker.replication.replica_context import rests_on_log_end
 from broker.schemas.validation import QUICK_WEIGHT_MAX, Validation, check_and_validate, passes_at_once
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
@@ -133,6 +134,7 @@ class _Produce:
                 answers += [self._refusal(data, refused, None) for data in topic_data.partition_data]
                 continue
             for data in topic_data.partition_data:
+                replica: Replica | None = None
                 try:
                     records = _mutable_batch(data.records, self._version)
                     replica = topic.replica(data.index)
@@ -143,6 +145,7 @@ class _Produce:
                     appended = replica.append_now(records, acks=acks, checked=checked, in_transaction=is_verified)
                 except (RefusedError, OutcomeUnknownError) as error:
                     answers.append(self._refusal(data, error, topic.topic))
+                    self._confirm_refusal(error, replica, topic.topic, data, answers)
                 else:
                     answers.append(
                         PartitionProduceResponse(
@@ -258,11 +261,36 @@ class _Produce:
         return self._caller.listener.context.node.purgatory
 
     def _on_wait_end(self, wait: "_Wait", completion: Completion) -> None:
-        self._left -= 1
         if completion is not WaitEnd.REACHED:
             self._set_unknown(wait, completion)
+        self._end_wait()
+
+    def _end_wait(self) -> None:
+        self._left -= 1
         if not self._left and self._later is not None and not self._later.done():
             self._later.set_result(self._answer())
+
+    def _confirm_refusal(
+        self,
+        error: RefusedError | OutcomeUnknownError,
+        replica: Replica | None,
+        topic: Topic,
+        data: PartitionProduceData,
+        answers: list[PartitionProduceResponse],
+    ) -> None:
+        """Hold the last of `answers` back until the leader is confirmed, if it is a final refusal (S23)."""
+        if replica is None or self._request.acks == ACKS_NONE or not rests_on_log_end(error):
+            return
+        position, unconfirmed = len(answers) - 1, replica.unconfirmed_error()
+
+        def on_result(confirmation: asyncio.Future[bool]) -> None:
+            if not confirmation.result():
+                answers[position] = self._refusal(data, unconfirmed, topic)
+            self._end_wait()
+
+        if (confirming := replica.confirmation()) is not None:
+            self._left += 1
+            confirming.add_done_callback(on_result)
 
     def _answer_later(self) -> asyncio.Future[ProduceResponse]:
         """Return a future of the answer, done when every partition is safe or its outcome is unknown."""

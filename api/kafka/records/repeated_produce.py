@@ -27,6 +27,7 @@ from broker.batch_checks import LOOP_WEIGHT_MAX, weight_of_batch
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, WaitEnd
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
+from broker.replication.replica_context import rests_on_log_end
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
@@ -148,6 +149,8 @@ class RepeatedProduces:
                 records, acks=destination.acks, checked=checked, in_transaction=destination.in_transaction
             )
         except (RefusedError, OutcomeUnknownError) as error:
+            if rests_on_log_end(error):  # nothing was written, and the usual way confirms the leader first (S23)
+                return NOT_REPEATED
             return produce.refusal(self.caller, frame.header, frame.request(), error, destination.topic)
         return self._answer(served, frame.header, began_s, destination, appended)
 

@@ -132,6 +132,9 @@ class FakeReplica:
     def end_once_synced(self) -> int:
         return self.high_watermark
 
+    async def confirm(self) -> None:
+        """No other broker has led."""
+
     async def append(
         self, buffer, *, acks: int, timeout_ms: int, expected_offset: int | None = None, checked=None
     ) -> AppendResult:

@@ -28,6 +28,7 @@ class FakeReplica:
     log_end_offset: int = 0
     high_watermark: int = 0
     end_once_synced: int = 0
+    earliest_offset: int = 0
     is_leader: bool = True
     refusal: RefusedError | None = None
     diverging: EpochEnd | None = None
@@ -44,6 +45,9 @@ class FakeReplica:
         if committed:
             self.high_watermark = self.log_end_offset
             self.purgatory.advance(self.high_watermark_key, self.high_watermark)
+
+    def confirmation(self) -> None:
+        """No other broker could lead."""
 
     def resign(self) -> None:
         self.is_leader = False

@@ -7,6 +7,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from broker.calls.incoming import IncomingCalls
+from broker.groups.host import GroupHost
 from broker.groups.offset_store import OffsetStore
 from broker.groups.shard import GroupShard
 from broker.transactions import transitions
@@ -18,6 +19,7 @@ from logstore.producers.producer_state import ProducerState
 from logstore.producers.transactions import Transactions
 from tests.simulation.kinds import TRANSACTIONS
 from tests.simulation.mutant import Mutants
+from wire.errors import ErrorCode
 from wire.markers import Marker
 
 MUTANTS = Mutants()
@@ -169,11 +171,14 @@ def pending_offsets_forgotten_after_failover() -> Iterator[None]:
 
 @mutant("a coordinator without a session calls its offsets stable", "T5", kind="stale-offsets")
 def a_former_coordinator_answers() -> Iterator[None]:
-    with patch.object(GroupShard, "must_confirm", lambda *_, **__: False):
+    with patch.object(GroupHost, "confirm_offsets", lambda *_, **__: ErrorCode.NONE):
         yield
 
 
 @mutant("a coordinator with a session calls its offsets stable", "T5", kind="moved-offsets")
 def a_moved_coordinator_answers() -> Iterator[None]:
-    with patch.object(GroupShard, "must_confirm", lambda shard, **_: shard.replica.may_be_replaced):
+    with (
+        patch.object(GroupShard, "must_confirm", lambda shard, **_: shard.replica.may_be_replaced),
+        patch.object(GroupShard, "when_confirmed", lambda _, code: code),
+    ):
         yield

@@ -1,0 +1,117 @@
+"""Confirms without a clock that this broker still leads a partition, before it gives an answer that is final (S23).
+
+The controller fences a broker at once when its port refuses connections. A firewall or a proxy can cause that while the
+broker lives, so a live session does not prove that no other broker leads. The old leader can't commit anything then.
+But it could answer from its outdated log, and a client would take "offset out of range" or "producer fenced" as final.
+
+There are two proofs, and both begin after the request has arrived:
+1. Every replica that could have been elected answers that it knows no later leader epoch. The first successor would be
+   one of them, and it would know its own election. This writes nothing, and needs no majority of the quorum.
+2. If a replica does not answer, an empty change passes through the quorum's log. This broker has then applied every
+   earlier election. A heartbeat would not do, since a deposed controller may still answer it.
+
+All requests that wait together share one round, so clients can't flood the other brokers or the quorum's log.
+"""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+from uuid import UUID
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from broker.controller.controller_link import ControllerLink
+from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
+from broker.replication.replica_context import Leadership
+from kraft.errors import OutcomeUnknown
+from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.requests import AlterAclsRequest
+from wire.errors import ErrorCode, RefusedError
+
+REPLICAS_WAIT_S: Final = 0.25
+BARRIER_WAIT_S: Final = 1.0
+
+
+class ListLeaderEpochs(BrokerCall[list[int]], frozen=True):
+    """Asks for each partition's leader epoch in the broker's image; -1 if it has none. From metadata version 5 on."""
+
+    partitions: list[tuple[UUID, int]]
+
+
+class LeaderConfirmations:
+    """Confirms this broker's leaderships, and answers the questions of other leaders."""
+
+    def __init__(self, node: NodeContext, link: ControllerLink, calls: BrokerCalls) -> None:
+        self._node = node
+        self._link = link
+        self._calls = calls
+        self._waiting: list[tuple[Leadership, asyncio.Future[bool]]] = []
+        """The requests for the next round. The round under way began before them, and so proves nothing for them."""
+        self._is_working = False
+        calls.incoming.serve(ListLeaderEpochs, self._list_epochs)
+
+    def confirm(self, leadership: Leadership) -> asyncio.Future[bool] | None:
+        """Return a future that is true if no other broker had led the partition before this call.
+
+        Returns None before metadata version 5, when no broker is fenced before its session has ended.
+        """
+        if self._node.image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+            return None
+        confirmation: asyncio.Future[bool] = self._node.loop.create_future()
+        self._waiting.append((leadership, confirmation))
+        if not self._is_working:
+            self._is_working = True
+            self._node.tasks.start(self._work(), "confirmation of leaderships")
+        return confirmation
+
+    async def _work(self) -> None:
+        while self._waiting:
+            waiting, self._waiting = self._waiting, []
+            confirmed = await self._ask_replicas(list(dict.fromkeys(leadership for leadership, _ in waiting)))
+            for leadership, confirmation in waiting:
+                if leadership in confirmed and not confirmation.done():
+                    confirmation.set_result(True)
+            if any(not confirmation.done() for _, confirmation in waiting):
+                is_current = await self._pass_barrier()
+                for leadership, confirmation in waiting:
+                    if not confirmation.done():
+                        confirmation.set_result(is_current and self._epoch_of(leadership.key) == leadership.epoch)
+        self._is_working = False
+
+    async def _ask_replicas(self, leaderships: list[Leadership]) -> set[Leadership]:
+        """Return the leaderships whose possible successors all answer that they know no later epoch."""
+        missing_counts = {leadership: len(leadership.successors) for leadership in leaderships}
+
+        async def ask(broker_id: int) -> None:
+            if not (asked := [leadership for leadership in leaderships if broker_id in leadership.successors]):
+                return
+            with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
+                async with asyncio.timeout(REPLICAS_WAIT_S):  # a timeout of the call would end other calls too
+                    epochs = await self._calls.call(broker_id, ListLeaderEpochs([wanted.key for wanted in asked]))
+                for leadership, epoch in zip(asked, epochs, strict=True):
+                    missing_counts[leadership] -= epoch <= leadership.epoch
+
+        # A fenced broker is probably down, so its partitions go on to the barrier without a wait for it.
+        brokers = self._node.image.brokers.values()
+        await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
+        return {leadership for leadership, count in missing_counts.items() if not count}
+
+    async def _pass_barrier(self) -> bool:
+        """Whether this broker's image has got every change that was committed before this call."""
+        deadline_s = self._node.loop.time() + BARRIER_WAIT_S
+        try:
+            answer = await self._link.ask(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
+            await self._node.quorum.wait_applied(answer.index, timeout_s=max(0.1, deadline_s - self._node.loop.time()))
+        except (RefusedError, OutcomeUnknownError, OutcomeUnknown, TimeoutError):
+            return False
+        return True
+
+    def _epoch_of(self, key: tuple[UUID, int]) -> int:
+        state = self._node.image.partition(*key)
+        return -1 if state is None else state.leader_epoch
+
+    async def _list_epochs(self, call: ListLeaderEpochs) -> list[int]:
+        if self._node.broker_epoch is None:  # its image may still lack an election of its previous process
+            raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"broker {self._node.broker_id} is starting")
+        return [self._epoch_of(key) for key in call.partitions]
