@@ -18,7 +18,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.failover import PARTITIONS, TOPIC, SteadyProducer, wait_in_sync
+from scripts.bench.failover.refill import PARTITIONS, TOPIC, SteadyProducer, wait_in_sync
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
 from scripts.bench.raw_http import create_topic, expect
 from scripts.bench.replication import kafka_port

@@ -60,6 +60,12 @@ def kafka(folder: Path, *, nodes: int, settings: Mapping[str, object] | None = N
         yield Server(name="Kafka", version=_version(), pids=pids, port=ports[0])
 
 
+def prepared_kafka(folder: Path, *, nodes: int) -> tuple[list[Path], list[int], Sequence[str]]:
+    """Return the folders of formatted nodes, their ports for clients, and the command that starts one in its folder."""
+    folders = _formatted(folder, nodes)
+    return folders, [_port(node_folder) for node_folder in folders], _java("kafka.Kafka", "server.properties")
+
+
 def kafka_start_s(folder: Path) -> float:
     """The seconds from the start of a formatted node until it listens for clients."""
     (one,) = _formatted(folder, 1)

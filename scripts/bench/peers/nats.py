@@ -24,11 +24,16 @@ IN_FLIGHT: Final = 512
 PULLED: Final = 1000
 
 
-@contextmanager
-def nats(folder: Path) -> Iterator[Server]:
+def nats_program() -> str:
     program = shutil.which("nats-server", path=f"{os.environ.get('PATH', '')}:{CACHE / 'bin'}")
     if program is None:
         raise AbsentError(f"with Go: GOBIN={CACHE / 'bin'} go install github.com/nats-io/nats-server/v2@latest")
+    return program
+
+
+@contextmanager
+def nats(folder: Path) -> Iterator[Server]:
+    program = nats_program()
     version = subprocess.run([program, "--version"], capture_output=True, text=True, check=True, timeout=30).stdout
     (port,) = free_ports(1)
     command = [program, "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", str(folder)]

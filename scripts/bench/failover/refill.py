@@ -1,19 +1,17 @@
-"""How long writes fail after a leader's kill -9, and how much a returning broker slows down the others.
+"""How much a returning broker slows down the others.
 
-Failover: librdkafka's idempotent producer sends single 1 KiB records at a steady rate to all partitions, with RF 3 and
-acks=all. A broker is killed; the time counts until each partition that it led acknowledges a record sent after the
-kill. Each round kills another broker, so one of them leads the quorum too.
-Refill: a stopped broker misses `--missed` GB of writes, then starts. The time counts until every partition has three
-in-sync replicas, and the steady producer's p99 is compared with that before.
+librdkafka's idempotent producer sends single 1 KiB records at a steady rate to all partitions, with RF 3 and acks=all.
+A stopped broker misses many other writes, then starts. The time counts until every partition has three in-sync
+replicas, and the steady producer's p99 is compared with that before.
 """
 
 import json
 import os
 import signal
-import statistics
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import Final, Self
 
 import confluent_kafka
@@ -21,14 +19,13 @@ import confluent_kafka
 from scripts.bench.nodes import Cluster, Node, cluster
 from scripts.bench.raw_http import create_topic
 from scripts.bench.replication import kafka_port, quantile_ms
-from scripts.bench.report import bound, parser, show
+from scripts.bench.report import bound
 
 TOPIC: Final = "orders"
 PARTITIONS: Final = 6
 RECORD_BYTES: Final = 1024
 BULK_RECORD_BYTES: Final = 16 * 1024
 REFILL_S_MAX: Final = 30.0
-SLACK_S: Final = 1.0
 P99_MS_MAX: Final = 25.0
 PATIENCE_S: Final = 120.0
 
@@ -62,10 +59,6 @@ class SteadyProducer:
         sent = (pair for pairs in list(self.acknowledged.values()) for pair in list(pairs))
         return [acknowledged_s - sent_s for sent_s, acknowledged_s in sent if since_s <= sent_s < until_s]
 
-    def first_acknowledged_s(self, partition: int, *, sent_after_s: float) -> float | None:
-        """When a record that was sent after this time was first acknowledged."""
-        return min((done for sent, done in list(self.acknowledged[partition]) if sent > sent_after_s), default=None)
-
     def _run(self) -> None:
         began_s, number = time.perf_counter(), 0
         while not self._stopping.is_set():
@@ -92,12 +85,6 @@ def replicas(node: Node, partition: int) -> list[dict[str, object]]:
     return found
 
 
-def led_by(made: Cluster, broker_id: int) -> list[int]:
-    asked = made.nodes[0]
-    leader_ids = [[one["broker_id"] for one in replicas(asked, p) if one["is_leader"]] for p in range(PARTITIONS)]
-    return [partition for partition, ids in enumerate(leader_ids) if broker_id in ids]
-
-
 def wait_in_sync(made: Cluster) -> float:
     """Seconds until every partition has all its replicas in sync."""
     began_s = time.perf_counter()
@@ -107,38 +94,6 @@ def wait_in_sync(made: Cluster) -> float:
             return time.perf_counter() - began_s
         time.sleep(0.02)
     raise SystemExit(f"bench: not in sync within {PATIENCE_S} s")
-
-
-def failover(made: Cluster, producer: SteadyProducer, *, rounds: int, session_timeout_s: float, as_json: bool) -> None:
-    rows = []
-    for round_number in range(rounds):
-        victim = next(node for node in made.nodes if node.node_id == round_number % 3 + 1)
-        led = led_by(made, victim.node_id)
-        killed_s = time.perf_counter()
-        made.signal(signal.SIGKILL, [victim])
-        gaps_s: list[float] = []
-        while len(gaps_s) < len(led) and time.perf_counter() - killed_s < PATIENCE_S:
-            time.sleep(0.05)
-            firsts = [producer.first_acknowledged_s(p, sent_after_s=killed_s) for p in led]
-            gaps_s = [first - killed_s for first in firsts if first is not None]
-        made.start()
-        wait_in_sync(made)
-        rebalance(made)
-        longest_s = max(gaps_s, default=0.0)
-        rows.append({
-            "killed": f"broker {victim.node_id}",
-            "partitions led": len(led),
-            "writes again after s": longest_s,
-            "median s": statistics.median(gaps_s) if gaps_s else None,
-            "bound": bound(longest_s, at_most=session_timeout_s + SLACK_S),
-        })  # fmt: skip
-    show(f"kill -9 of a leader, session timeout {session_timeout_s:g} s", rows, as_json=as_json)
-
-
-def rebalance(made: Cluster) -> None:
-    """Elect the preferred leaders, so that each round starts with the same ones."""
-    with made.nodes[0].connect() as connection:
-        connection.post("/v3/clusters/-/partitions:elect-leaders", {"election": "PREFERRED"})
 
 
 def write_bulk(bootstrap: str, size_bytes: int) -> float:
@@ -161,7 +116,7 @@ def write_bulk(bootstrap: str, size_bytes: int) -> float:
     return size_bytes / 1e6 / (time.perf_counter() - began_s)
 
 
-def refill(made: Cluster, producer: SteadyProducer, bootstrap: str, *, missed_bytes: int, as_json: bool) -> None:
+def _refill(made: Cluster, producer: SteadyProducer, bootstrap: str, missed_bytes: int) -> dict[str, object]:
     seconds = 10.0
     time.sleep(seconds)
     now_s = time.perf_counter()
@@ -177,7 +132,7 @@ def refill(made: Cluster, producer: SteadyProducer, bootstrap: str, *, missed_by
     ended_s = time.perf_counter()
     time.sleep(1)
     during_ms = quantile_ms(producer.latencies_s(since_s=began_s, until_s=ended_s), 0.99)
-    rows = [{
+    return {
         "missed MB": missed_bytes / 1e6,
         "written MB/s": rate,
         "ready s": ready_s,
@@ -186,32 +141,16 @@ def refill(made: Cluster, producer: SteadyProducer, bootstrap: str, *, missed_by
         "p99 before ms": before_ms,
         "p99 meanwhile ms": during_ms,
         "p99 bound": bound(during_ms, at_most=max(2 * before_ms, P99_MS_MAX)),
-    }]  # fmt: skip
-    show("a broker comes back after it missed writes", rows, as_json=as_json)
+        "failed writes": producer.failed,
+    }
 
 
-def main() -> None:
-    options = parser(__doc__ or "")
-    options.add_argument("--rounds", type=int, default=3)
-    options.add_argument("--session-timeout-ms", type=int, default=6000)
-    options.add_argument("--missed", type=float, default=1.0, help="GB that the broker misses")
-    options.add_argument("--per-s", type=float, default=200.0)
-    options.add_argument("--only", choices=("failover", "refill"))
-    chosen = options.parse_args()
-    settings = [f"broker.session.timeout.ms={chosen.session_timeout_ms}"]
-    with cluster(3, directory=chosen.directory, settings=settings) as made:
+def measure(missed_bytes: int, *, per_s: float, directory: str | None, settings: Sequence[str]) -> dict[str, object]:
+    """Return the row of the results."""
+    with cluster(3, directory=directory, settings=settings) as made:
         with made.nodes[0].connect() as connection:
             create_topic(connection, TOPIC, partitions=PARTITIONS, replication_factor=3)
         bootstrap = ",".join(f"127.0.0.1:{kafka_port(node.directory)}" for node in made.nodes)
-        with SteadyProducer(bootstrap, per_s=chosen.per_s) as producer:
+        with SteadyProducer(bootstrap, per_s=per_s) as producer:
             time.sleep(3)
-            if chosen.only != "refill":
-                timeout_s = chosen.session_timeout_ms / 1000
-                failover(made, producer, rounds=chosen.rounds, session_timeout_s=timeout_s, as_json=chosen.json)
-            if chosen.only != "failover":
-                refill(made, producer, bootstrap, missed_bytes=int(chosen.missed * 1e9), as_json=chosen.json)
-        print(f"  failed deliveries: {producer.failed}")
-
-
-if __name__ == "__main__":
-    main()
+            return _refill(made, producer, bootstrap, missed_bytes)

@@ -1,0 +1,134 @@
+"""The clients of Kraft and Kafka whose pauses are measured. librdkafka has its default timeouts and retries."""
+
+import contextlib
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+import confluent_kafka
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from broker.coordination.host import key_hash
+from scripts.bench.failover.lanes import PACE_S, PATIENCE_S, Lanes
+from scripts.bench.raw_http import Connection, partition_records
+
+TOPIC: Final = "orders"
+"""Has three partitions, so that each node leads one. Its readers get the records of the two producers."""
+OTHER_TOPIC: Final = "invoices"
+"""For the writers whose records are not read."""
+QUIET_TOPIC: Final = "returns"
+"""For the members that only commit."""
+VALUE: Final = "x" * 100
+
+HTTP: Final = "HTTP, through a surviving node"
+PLAIN: Final = "librdkafka"
+IDEMPOTENT: Final = "librdkafka, idempotent"
+COMMIT: Final = "a group's commit"
+GROUP: Final = "a consumer group"
+QUEUE: Final = "a queue"
+TRANSACTION: Final = "a transaction"
+
+
+def start_http(lanes: Lanes, ports: Sequence[int], partitions: Sequence[int]) -> None:
+    """Start one writer for each partition. It repeats a write that fails."""
+
+    def write(partition: int, succeed: Callable[[], None]) -> None:
+        while lanes.goes_on(after_s=0):
+            with Connection("127.0.0.1", ports[entry := lanes.survivor]) as connection:
+                while entry == lanes.survivor and lanes.goes_on():
+                    document = {"value": {"type": "STRING", "data": VALUE}}
+                    if connection.post(partition_records(OTHER_TOPIC, partition), document).status == 200:
+                        succeed()
+
+    for partition in partitions:
+        lanes.start(partial(write, partition, lanes.add(HTTP)))
+
+
+def start_producers(lanes: Lanes, settings: dict[str, Any]) -> None:
+    def produce(producer: Producer, successes: list[Callable[[], None]]) -> None:
+        def on_delivery(error: object, record: Any) -> None:
+            if error is None:
+                successes[record.partition()]()
+
+        while lanes.goes_on(after_s=0):
+            for partition in range(3):
+                producer.produce(TOPIC, VALUE, partition=partition, on_delivery=on_delivery)
+            while lanes.goes_on(after_s=PACE_S / 2) and producer.poll(0):
+                pass
+
+    for row in (PLAIN, IDEMPOTENT):
+        producer = Producer(settings | {"enable.idempotence": row == IDEMPOTENT})
+        lanes.start(partial(produce, producer, [lanes.add(row) for _ in range(3)]))
+
+
+def start_coordinated(lanes: Lanes, settings: dict[str, Any]) -> None:
+    """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
+    with contextlib.closing(Consumer(settings | {"group.id": "first"})) as first:
+        first.committed([TopicPartition(TOPIC, 0)], PATIENCE_S)  # creates the offsets topic
+    Producer(settings | {"transactional.id": "first"}).init_transactions(PATIENCE_S)
+    topics = AdminClient(settings).list_topics(timeout=PATIENCE_S).topics
+    groups, transactions = topics["__consumer_offsets"], topics["__transaction_state"]
+    for name in _one_for_each_node("readers", groups):
+        lanes.start(partial(_consume, lanes, settings | {"group.id": name}, [lanes.add(GROUP) for _ in range(3)]))
+    for name in _one_for_each_node("committers", groups):
+        lanes.start(partial(_commit, lanes, settings | {"group.id": name}, lanes.add(COMMIT)))
+    for name in _one_for_each_node("workers", groups):
+        lanes.start(partial(_work, lanes, settings | {"group.id": name}, [lanes.add(QUEUE) for _ in range(3)]))
+    for name in _one_for_each_node("writer", transactions):
+        lanes.start(partial(_transact, lanes, settings | {"transactional.id": name}, lanes.add(TRANSACTION)))
+
+
+def _one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
+    shards, names = coordinators.partitions, dict[int, str]()
+    for name in (f"{prefix}-{number}" for number in range(1000)):
+        names.setdefault(shards[key_hash(name) % len(shards)].replicas[0], name)
+    return list(names.values())
+
+
+def _consume(lanes: Lanes, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
+    with contextlib.closing(Consumer(settings)) as consumer:
+        consumer.subscribe([TOPIC])
+        while lanes.goes_on():
+            _note_records(consumer.consume(1000, 0), successes)
+
+
+def _work(lanes: Lanes, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
+    """Each poll accepts the jobs of the one before."""
+    with contextlib.closing(confluent_kafka.ShareConsumer(settings)) as worker:
+        worker.subscribe([TOPIC])
+        while lanes.goes_on(after_s=PACE_S / 4):
+            with contextlib.suppress(KafkaException):
+                _note_records(list(worker.poll(PACE_S)), successes)
+
+
+def _note_records(records: list[Any], successes: list[Callable[[], None]]) -> None:
+    for partition in {record.partition() for record in records if record.error() is None}:
+        successes[partition]()
+
+
+def _commit(lanes: Lanes, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
+    with contextlib.closing(Consumer(settings | {"enable.auto.commit": False})) as member:
+        member.subscribe([QUIET_TOPIC])
+        while lanes.goes_on():
+            member.poll(0)
+            with contextlib.suppress(KafkaException):
+                if member.assignment():
+                    member.commit(offsets=[TopicPartition(QUIET_TOPIC, 0, 0)], asynchronous=False)
+                    succeed()
+
+
+def _transact(lanes: Lanes, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
+    """Each transaction writes to all three partitions."""
+    producer = Producer(settings)
+    producer.init_transactions(PATIENCE_S)
+    while lanes.goes_on(after_s=2 * PACE_S):
+        producer.begin_transaction()
+        for partition in range(3):
+            producer.produce(OTHER_TOPIC, VALUE, partition=partition)
+        try:
+            producer.commit_transaction(PATIENCE_S)
+        except KafkaException:
+            producer.abort_transaction(PATIENCE_S)
+        else:
+            succeed()

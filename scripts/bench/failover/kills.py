@@ -1,0 +1,142 @@
+"""Kills the nodes of Kraft or Kafka in turn, and returns the pauses of the clients at each kill."""
+
+import contextlib
+import signal
+import subprocess
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from confluent_kafka import ElectionType, KafkaException
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
+
+from scripts.bench.failover import clients
+from scripts.bench.failover.lanes import PATIENCE_S, Lanes
+from scripts.bench.nodes import cluster
+from scripts.bench.peers import kafka_servers
+from scripts.bench.peers.processes import running
+from scripts.bench.peers.pump import fail
+from scripts.bench.replication import kafka_port
+
+Pauses = dict[str, list[float]]
+"""For each row, the pause at each kill."""
+SAMPLED_PARTITIONS: Final = 12
+
+
+def kill_in_turn(lanes: Lanes, rounds: int, *, kill: Callable[[int], None], restore: Callable[[], None]) -> Pauses:
+    """`kill` gets the index of a node. `restore` starts it again, and returns when it has caught up."""
+    pauses: Pauses = defaultdict(list)
+    for round_number in range(rounds):
+        if round_number:
+            restore()
+        lanes.survivor = (round_number + 1) % 3
+        lanes.wait_until_steady(for_s=0.5)
+        killed_s = time.perf_counter()
+        kill(round_number % 3)
+        lanes.wait_until_steady(for_s=0.7)  # a client may pause a second time
+        for row, pause_s in lanes.pauses_s(since_s=killed_s).items():
+            pauses[row].append(pause_s)
+    return pauses
+
+
+def client_settings(ports: Sequence[int]) -> dict[str, Any]:
+    return {"bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in ports), "log_level": 0}
+
+
+def create_topics(settings: dict[str, Any], *, other_partitions: int = 3) -> None:
+    admin = AdminClient(settings)
+    partitions = {clients.TOPIC: 3, clients.QUIET_TOPIC: 1, clients.OTHER_TOPIC: other_partitions}
+    topics = [NewTopic(name, count, 3) for name, count in partitions.items()]
+    for creation in admin.create_topics(topics, request_timeout=PATIENCE_S, operation_timeout=PATIENCE_S).values():
+        creation.result()
+    _settle(settings)
+
+
+def _settle(settings: dict[str, Any]) -> None:
+    """Return when all replicas are in sync and the preferred ones lead, so that each kill hits a leader."""
+    admin, deadline_s = AdminClient(settings), time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline_s:
+        with contextlib.suppress(KafkaException):
+            topics = admin.list_topics(timeout=10).topics
+            partitions = [partition for topic in topics.values() for partition in topic.partitions.values()]
+            if clients.OTHER_TOPIC in topics and all(len(partition.isrs) == 3 for partition in partitions):
+                if all(partition.leader == partition.replicas[0] for partition in partitions):
+                    return
+                admin.elect_leaders(ElectionType.PREFERRED).result()
+        time.sleep(0.2)
+    fail(f"the replicas are not in sync within {PATIENCE_S:g} s")
+
+
+def of_kraft(rounds: int, *, directory: str | None, settings: Sequence[str], partitions: int | None = None) -> Pauses:
+    """With `partitions` there are only writers over HTTP, to a sample from all over a topic of that size."""
+    with cluster(3, directory=directory, settings=settings) as made, Lanes() as lanes:
+        client = client_settings([kafka_port(node.directory) for node in made.nodes])
+        create_topics(client, other_partitions=partitions or 3)
+        sample = range(3) if partitions is None else _sample(partitions)
+        clients.start_http(lanes, [node.port for node in made.nodes], sample)
+        if partitions is None:
+            clients.start_producers(lanes, client)
+            clients.start_coordinated(lanes, client)
+
+        def restore() -> None:
+            made.start()
+            _settle(client)
+
+        return kill_in_turn(
+            lanes, rounds, kill=lambda index: made.signal(signal.SIGKILL, [made.nodes[index]]), restore=restore
+        )
+
+
+def _sample(partitions: int) -> list[int]:
+    """Runs of three neighbours, which have different leaders, from the first partitions to the last."""
+    runs = SAMPLED_PARTITIONS // 3
+    return sorted({run * (partitions - 3) // (runs - 1) + offset for run in range(runs) for offset in range(3)})
+
+
+class Servers:
+    """Three processes of another system, each of which can be killed and started again."""
+
+    def __init__(self, stack: contextlib.ExitStack, commands: Sequence[Sequence[str]], folders: Sequence[Path]) -> None:
+        self._stack, self._commands, self._folders = stack, commands, folders
+        self._processes = [self._start(index) for index in range(3)]
+
+    def _start(self, index: int) -> subprocess.Popen[bytes]:
+        return self._stack.enter_context(running(self._commands[index], self._folders[index]))
+
+    def kill(self, index: int) -> None:
+        self._processes[index].kill()
+        self._processes[index].wait()
+
+    def start_killed(self) -> None:
+        for index, process in enumerate(self._processes):
+            if process.poll() is not None:
+                self._processes[index] = self._start(index)
+
+
+@contextlib.contextmanager
+def scratch(directory: str | None) -> Iterator[tuple[Path, contextlib.ExitStack]]:
+    """A temporary folder, and a stack for the servers that must end before it is removed."""
+    with tempfile.TemporaryDirectory(prefix="kraft-bench-", dir=directory) as folder, contextlib.ExitStack() as stack:
+        yield Path(folder), stack
+
+
+def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
+    with scratch(directory) as (folder, stack), Lanes() as lanes:
+        folders, ports, command = kafka_servers.prepared_kafka(folder, nodes=3)
+        servers, client = Servers(stack, [command] * 3, folders), client_settings(ports)
+        admin, deadline_s = AdminClient(client), time.monotonic() + PATIENCE_S
+        while len(admin.list_topics(timeout=PATIENCE_S).brokers) < 3 and time.monotonic() < deadline_s:
+            time.sleep(0.2)
+        create_topics(client)
+        clients.start_producers(lanes, client)
+        clients.start_coordinated(lanes, client)
+
+        def restore() -> None:
+            servers.start_killed()
+            _settle(client)
+
+        return kill_in_turn(lanes, rounds, kill=servers.kill, restore=restore)

@@ -1,0 +1,62 @@
+"""Whether a busy machine has healthy nodes fenced, which decides how short the session can be."""
+
+import contextlib
+import os
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from scripts.bench.failover import clients
+from scripts.bench.failover.kills import client_settings, create_topics
+from scripts.bench.failover.lanes import Lanes
+from scripts.bench.nodes import Cluster, cluster
+from scripts.bench.replication import kafka_port
+from scripts.bench.report import bound
+
+SPIN: Final = "import os, sys\nwhile os.getppid() == int(sys.argv[1]): sum(range(100_000))"
+"""Ends by itself if the bench is killed."""
+REPORT_S: Final = 60.0
+
+
+def count_fences(*, minutes: float, busy: int, directory: str | None, settings: Sequence[str]) -> dict[str, object]:
+    """Run three nodes with writers beside `busy` processes that only compute, and return the row of the results."""
+    with cluster(3, directory=directory, settings=settings) as made, Lanes() as lanes, contextlib.ExitStack() as stack:
+        client = client_settings([kafka_port(node.directory) for node in made.nodes])
+        create_topics(client)
+        clients.start_http(lanes, [node.port for node in made.nodes], range(3))
+        clients.start_producers(lanes, client)
+        lanes.wait_until_steady(for_s=0.5)
+        for _ in range(busy):
+            # Linux may divide the CPU among sessions. Each node has its own session, so each of these needs one too.
+            spinner = subprocess.Popen([sys.executable, "-c", SPIN, str(os.getpid())], start_new_session=True)
+            stack.enter_context(spinner)
+            stack.callback(spinner.kill)
+        elections_before, began_s, loads = _count(made, "became active controller"), time.perf_counter(), []
+        while (left_s := began_s + 60 * minutes - time.perf_counter()) > 0:
+            time.sleep(min(left_s, REPORT_S))
+            loads.append(os.getloadavg()[0])
+            print(f"  load {loads[-1]:.1f}, fences {_count_fences(made)}", file=sys.stderr, flush=True)
+        lanes.wait_until_steady(for_s=0)
+        fences = _count_fences(made)
+        return {
+            "minutes": minutes,
+            "median load": statistics.median(loads),
+            "highest load": max(loads),
+            "longest pause s": max(lanes.pauses_s(since_s=began_s).values()),
+            "new controllers": _count(made, "became active controller") - elections_before,
+            "fences": fences,
+            "bound": bound(fences, at_most=0),
+        }
+
+
+def _count_fences(made: Cluster) -> int:
+    return _count(made, "command committed", "FenceBroker")
+
+
+def _count(made: Cluster, *words: str) -> int:
+    """Count the lines in the nodes' logs that have all these words."""
+    texts = (log.read_text(errors="replace") for node in made.nodes for log in node.directory.glob("kraft.log*"))
+    return sum(all(word in line for word in words) for text in texts for line in text.splitlines())
