@@ -42,6 +42,7 @@ from broker.event_log import logger
 from broker.handovers.full_disk_handover import FullDiskHandover
 from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.preferred_handover import PreferredHandover
+from broker.handovers.slow_disk_handover import SlowDiskHandover
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
@@ -159,8 +160,7 @@ class Node:
         self._add_coordinators()
         self.remote = self._new_remote_storage()
         self._replica_context = self._new_replica_context()
-        self.handover = LeadershipHandover(self, self._reconciler)
-        self._full_disks = FullDiskHandover(self, self.handover, self._reconciler)
+        self._add_handovers()
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self.failed = asyncio.Event()
@@ -197,6 +197,7 @@ class Node:
             Part("in-sync replicas", run=self._in_sync_changes.run),
             Part("log comparisons", run=self._reconciler.comparisons.run),
             Part("handover from full disks", run=self._full_disks.run),
+            Part("handover from slow disks", run=self._slow_disks.run),
             Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
             Part("commits beyond cuts", run=self.coordinators.cut_watch.run),
             Part("calls between brokers", self.calls.on_image_change, close=self.calls.close),
@@ -212,6 +213,11 @@ class Node:
         if config.auto_leader_rebalance_enable:
             parts.append(Part("handover to preferred leaders", preferred.on_image_change, preferred.run))
         return parts
+
+    def _add_handovers(self) -> None:
+        self.handover = LeadershipHandover(self, self._reconciler)
+        self._full_disks = FullDiskHandover(self, self.handover, self._reconciler)
+        self._slow_disks = SlowDiskHandover(self, self.handover, self._directories, self._in_sync_changes.consider)
 
     def _add_coordinators(self) -> None:
         self.coordinators = parts = Coordinators(self, self.authorizer)
@@ -315,6 +321,7 @@ class Node:
         self.condition.on_answer(answer)
         self.clock_check.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)
+        self._slow_disks.on_troubles(answer.troubles)
         if answer.may_hand_over:
             self.tasks.start(self.handover.relieve(), "overload handover")
 
@@ -373,6 +380,7 @@ class Node:
             queues=lambda: self.shares.troubles,
             moved_groups=lambda: self.coordinators.cut_watch.moved_groups(),  # noqa: PLW0108 - it is built later
             full_disks=self._directories.space.full_disks,
+            disk_speeds=self._directories.disk_speeds,
             disk_percent=self._directories.fullest_percent,
             set_aside=lambda: self._directories.set_aside,
             wrong_clock=self.clock_check.wrong_clock,
@@ -421,6 +429,7 @@ class Node:
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
             on_set_aside=self._directories.on_set_aside,
+            disk_speeds=lambda: self._slow_disks.speeds,
             store=self.remote,
             unserved=self.unserved,
             counts=self.counts,

@@ -73,6 +73,22 @@ class FullDisk(Struct, frozen=True, kw_only=True):
 FullDisks = Annotated[tuple[FullDisk, ...], Meta(max_length=NAMED_MAX)]
 
 
+class DiskSpeed(Struct, frozen=True, kw_only=True):
+    """How long the syncs of a log directory take. Brokers report it only while some disk of the cluster is slow."""
+
+    broker_id: bounds.BrokerIdField
+    path: bounds.MessageField
+    sync_ms: bounds.MillisecondsField
+    is_slow: bool = False
+    well_in_ms: bounds.MillisecondsField = 0
+    """If the syncs of a slow disk have become fast: how long they must stay so until it counts as well."""
+    may_yield: bool = True
+    """False if the broker's settings forbid that it gives anything up for a slow disk."""
+
+
+DiskSpeedList = Annotated[tuple[DiskSpeed, ...], Meta(max_length=NAMED_MAX)]
+
+
 class SetAsideRecords(Struct, frozen=True, kw_only=True):
     """The folder of a log directory with records that are set aside for good (S21)."""
 
@@ -166,6 +182,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     unserved: Unserved | UnsetType = UNSET
     disk_percent: bounds.CountField | UnsetType = UNSET
     """How much of its fullest disk is used; left out before metadata version 4."""
+    disk_speeds: DiskSpeedList | UnsetType = UNSET
+    """Left out while no disk is slow, and before metadata version 5."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -190,6 +208,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     unserved: Annotated[tuple[Unserved, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     wrong_clocks: Annotated[tuple[WrongClock, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
+    disk_speeds: DiskSpeedList | UnsetType = UNSET
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -236,12 +255,14 @@ def troubles_of(
     }
     overwhelmed = (by for by, report in reports.items() if is_overwhelmed(report))
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
+    disk_speeds = (disk for by in sorted(reports) for disk in reports[by].disk_speeds or ())
     return ClusterTroubles(
         cut_links=tuple(sorted(cut)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
+        disk_speeds=tuple(disk_speeds)[:NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

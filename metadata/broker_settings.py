@@ -41,6 +41,7 @@ REPLICA_MOVES: Final = "auto.replica.moves"
 LOST_AFTER: Final = "broker.lost.after.ms"
 DISK_PERCENT_MAX: Final = "auto.replica.moves.max.disk.percent"
 PRESETS_FOR_ALL: Final = "group.share.presets.enable"
+SLOW_DISK_HANDOVER: Final = "slow.disk.handover.enable"
 AUTOMATIC_BYTES_PER_S: Final = 50_000_000
 """The throttle for moves that the cluster makes by itself, unless the operator has set one."""
 LEADER_RATE: Final = "leader.replication.throttled.rate"
@@ -155,6 +156,11 @@ _ALL: Final = (
                     documentation="Whether a share group that a Kafka client begins gets the presets too, with a topic "
                     "for its dead letters. Groups that have had a worker stay as they are. Kafka does not have it."),
         None, is_of_one_broker=False, metadata_version=SAFEGUARDS_METADATA_VERSION),
+    DynamicSetting(
+        TopicConfig(name=SLOW_DISK_HANDOVER, type=ConfigType.BOOLEAN, default="true", broker_key=SLOW_DISK_HANDOVER,
+                    documentation="Whether a node whose disk is much slower than those of the other replicas gives up "
+                    "its leaderships and leaves the in-sync replicas until it is well. Kafka does not have it."),
+        None, is_of_one_broker=True, metadata_version=SAFEGUARDS_METADATA_VERSION),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),
     _ignored("background.threads", 10, THREADS),

@@ -35,6 +35,7 @@ from broker.configuration.part_settings import (
 )
 from broker.configuration.store_settings import RemoteSettings
 from broker.configuration.tls_choice import TlsChoice
+from metadata.broker_settings import DYNAMIC_SETTINGS, SLOW_DISK_HANDOVER
 from metadata.integers import MAX_INT32, MAX_INT64
 
 
@@ -241,6 +242,9 @@ class NodeConfig:
         "Return a broker's leaderships only if others lead more than this percentage of its preferred partitions.",
     )
 
+    slow_disk_handover_enable: bool = switch(
+        SLOW_DISK_HANDOVER, DYNAMIC_SETTINGS[SLOW_DISK_HANDOVER].documentation, default=True,
+    )
     replica_lag_time_max_ms: int = setting(
         "replica.lag.time.max.ms", Integer(1, MAX_INT64), 30_000,
         "Remove a follower from the in-sync replicas after this long without catching up; after 2 s if its connection "

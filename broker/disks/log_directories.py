@@ -16,8 +16,9 @@ from uuid import UUID
 
 from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
-from broker.disks.disk_space import DiskSpace
+from broker.disks.disk_space import DiskSpace, reported_path
 from broker.disks.proofs import Proofs
+from broker.disks.sync_times import SyncTimes
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.metrics import Histogram
@@ -28,11 +29,12 @@ from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.set_aside import SET_ASIDE, Reason, permanent_place
 from logstore.storage import Storage  # noqa: TC001 - a type of the wiring, as the others here
-from metadata.broker_reports import SetAsideRecords
+from metadata.broker_reports import DiskSpeed, SetAsideRecords
 from metadata.topic_names import INTERNAL_TOPICS
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 4
+"""Per directory, so that the syncs of a slow disk leave threads for the others. They start when they are needed."""
 PARALLEL_SYNCS: Final = 2
 """Per directory. More would not be faster, since a file system's journal commits for all at once, and each costs a
 thread switch: 4 take a fifth more CPU for a replicated GB than 2."""
@@ -53,6 +55,7 @@ class DirectoryState(NamedTuple):
     usable_bytes: int
     logs: tuple[PartitionLog, ...]
     set_aside_bytes: int = 0
+    is_slow: bool = False
 
 
 class OwnerLoop:
@@ -109,6 +112,10 @@ class LogDirectories:
         """What is set aside for good in each directory that has any (S21), as last measured."""
         self.were_given_up = False
         """Whether this start has set aside the logs of a quorum that the node had given up (V14)."""
+        self.are_compared = False
+        """Whether some disk of the cluster is slow, so that this broker must measure and report its own."""
+        self._sync_times: dict[LogDirectory, SyncTimes] = {}
+        self._yields_if_slow = config.slow_disk_handover_enable
         self._measure_at_ms = 0.0
         self._config = config
         self._cluster_id = cluster_id
@@ -122,7 +129,7 @@ class LogDirectories:
         """Whether the last run of retention could not go by time. It is repeated as soon as it can."""
         self._log = logger()
         self._recovery = machine.threads(1, "log-recovery")
-        self._jobs = machine.job_threads(THREADS, "fdatasync")
+        self._jobs = machine.job_threads(THREADS * len(config.log_directories), "fdatasync")
         self._owner_loop = OwnerLoop(loop)
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         self._opened: list[LogDirectory] = []
@@ -133,6 +140,12 @@ class LogDirectories:
         )
 
     def _directory(self, path: str) -> LogDirectory:
+        times = SyncTimes()
+
+        def on_synced(took_ms: float) -> None:
+            self._syncs.add(took_ms / 1000)
+            times.on_synced(took_ms)
+
         flusher = Flusher(
             submit=self._jobs.submit,
             post=self._owner_loop.post,
@@ -140,10 +153,10 @@ class LogDirectories:
             on_failure=partial(self._on_failure, path),
             parallel_syncs=PARALLEL_SYNCS,
             now_ms=self._clock.monotonic_ms,
-            on_synced=lambda took_ms: self._syncs.add(took_ms / 1000),
+            on_synced=on_synced,
         )
         storage = self._storages[path] = self._machine.storage()
-        return LogDirectory(
+        directory = LogDirectory(
             path,
             storage=storage,
             flusher=flusher,
@@ -153,9 +166,12 @@ class LogDirectories:
             producer_id_expiration_ms=self._config.producer_id_expiration_ms,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
         )
+        self._sync_times[directory] = times
+        return directory
 
     def on_config_change(self, config: NodeConfig) -> None:
         """Take over dynamic settings."""
+        self._yields_if_slow = config.slow_disk_handover_enable
         for directory in self._directories:
             directory.producer_expiry.expiration_ms = config.producer_id_expiration_ms
 
@@ -227,6 +243,7 @@ class LogDirectories:
             await asyncio.sleep(TICK_S)
             now_ms = self._clock.monotonic_ms()
             for directory in self._directories:
+                self._time_syncs(directory, now_ms)
                 directory.tick(int(now_ms))
             self.space.check()
             if now_ms >= self._measure_at_ms:
@@ -239,6 +256,36 @@ class LogDirectories:
             if has_clock_again or now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
                 self.run_retention()
+
+    def _time_syncs(self, directory: LogDirectory, now_ms: float) -> None:
+        times = self._sync_times[directory]
+        if directory.is_offline:
+            times.is_slow = False  # it has a worse trouble, which must not keep the other directories out of sync
+            return
+        was_slow = times.is_slow
+        if times.tick(now_ms, unfinished_ms=directory.unfinished_sync_ms(), is_compared=self.are_compared):
+            directory.probe()
+        if times.is_slow and not was_slow:
+            self._log.error("disk slow", path=directory.path, sync_ms=times.sync_ms)
+        elif was_slow and not times.is_slow:
+            self._log.warning("disk is fast again", path=directory.path)
+
+    def disk_speeds(self) -> tuple[DiskSpeed, ...]:
+        """The times of all directories that have one, if a disk of this broker or of another one is slow."""
+        if not self.are_compared and not any(times.is_slow for times in self._sync_times.values()):
+            return ()
+        return tuple(
+            DiskSpeed(
+                broker_id=self._config.node_id,
+                path=reported_path(directory.path),
+                sync_ms=sync_ms,
+                is_slow=times.is_slow,
+                well_in_ms=times.well_in_ms,
+                may_yield=self._yields_if_slow,
+            )
+            for directory, times in self._sync_times.items()
+            if not directory.is_offline and (sync_ms := times.sync_ms) is not None
+        )
 
     def run_retention(self) -> None:
         """Delete old segments now: by size, and by time if the clock is right (S20)."""
@@ -385,7 +432,8 @@ class LogDirectories:
                 total_bytes, usable_bytes = self._storages[path].total_bytes(path), directory.free_bytes
         logs = tuple(directory.logs.values())
         set_aside_bytes = sum(one.size_bytes for one in self.set_aside if one.path == f"{path}/{SET_ASIDE}")
-        return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes)
+        is_slow = self._sync_times[directory].is_slow
+        return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes, is_slow)
 
     def fullest_percent(self) -> int:
         """How much of the fullest disk is used."""

@@ -1,4 +1,4 @@
-"""Hands this broker's leaderships to other in-sync replicas: before it stops, when clients wait, or a disk is full.
+"""Hands this broker's leaderships to other in-sync replicas: before it stops, when clients wait, or for a bad disk.
 
 First, partitions that another replica can lead refuse writes, and writes in progress are answered. Then the controller
 elects the others. So the next leader has all acknowledged records, also with acks=1, and no outcome is unknown. The

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from broker.health.slow_disk_reasons import known_disk_speeds, recovering_disk_notices, slow_disk_reasons
 from broker.health.trouble_reasons import (
     NodeView,
     clock_reasons,
@@ -86,7 +87,8 @@ def health_of(
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
     full_disks = known_full_disks(troubles, view)
     stores = known_store_reports(troubles, view)
-    found = _Survey(image, troubles, {disk.broker_id for disk in full_disks})
+    speeds = known_disk_speeds(troubles, view)
+    found = _Survey(image, troubles, {disk.broker_id for disk in full_disks}, speeds.passed_over())
     for topic in sorted(image.topics.values(), key=lambda topic: (is_internal(topic), topic.name)):
         minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
         for index, partition in enumerate(topic.partitions):
@@ -95,6 +97,7 @@ def health_of(
         *quorum_reasons(leader_id, view),
         *trouble_reasons(troubles),
         *full_disk_reasons(full_disks),
+        *slow_disk_reasons(speeds, image),
         *found.reasons(),
         *store_reasons(stores, can_take_over=_can_take_over(image, [*found.leaderless, *found.under_min_in_sync])),
         *disk_reasons,
@@ -117,6 +120,7 @@ def health_of(
         [
             *loss_notices(image.losses),
             *set_aside_notices(troubles, view),
+            *recovering_disk_notices(speeds),
             *refused_link_notices(view),
             *expiry_notices(troubles),
             *dropped_job_notices(troubles),
@@ -144,6 +148,7 @@ class _Survey:
     image: Image
     troubles: ClusterTroubles
     full: set[int]
+    slow: frozenset[int]
     fenced: set[int] = field(init=False)
     holding: set[int] = field(default_factory=set)
     leaderless: list[NamedPartition] = field(default_factory=list)
@@ -220,13 +225,14 @@ class _Survey:
         return f": waiting for any of the brokers {sorted(waiting_for)}{advice}"
 
     def _catching_up_hint(self) -> str:
-        catching_up = sorted(
-            self.behind - self.fenced - self.full - {node_id for link in self.troubles.cut_links for node_id in link}
-        )
-        waiting = sorted((self.behind & self.full) - self.fenced)
-        return (f": brokers {catching_up} are catching up" if catching_up else "") + (
-            f"{',' if catching_up else ':'} brokers {waiting} have a full disk" if waiting else ""
-        )
+        running, cut_off = self.behind - self.fenced, {node_id for link in self.troubles.cut_links for node_id in link}
+        causes = {
+            "are catching up": running - self.full - self.slow - cut_off,
+            "have a full disk": running & self.full,
+            "stay out until their slow disk is well": (running & self.slow) - self.full,
+        }
+        hints = ", ".join(f"brokers {sorted(brokers)} {cause}" for cause, brokers in causes.items() if brokers)
+        return f": {hints}" if hints else ""
 
 
 def _counted(partitions: list[NamedPartition], verb_of_one: str, verb_of_many: str) -> str:

@@ -19,6 +19,7 @@ from metadata.broker_reports import (
     NAMED_MAX,
     NO_TROUBLES,
     BrokerReport,
+    DiskSpeed,
     FullDisk,
     HangingTransactions,
     MovedGroup,
@@ -29,7 +30,7 @@ from metadata.broker_reports import (
     WrongClock,
 )
 from metadata.deciding.hold import hold_reason
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 
 LASTING_MS: Final = 2_000
 
@@ -46,6 +47,7 @@ class Condition:
         queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
         moved_groups: Callable[[], tuple[MovedGroup, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
+        disk_speeds: Callable[[], tuple[DiskSpeed, ...]] = tuple,
         disk_percent: Callable[[], int] = int,
         set_aside: Callable[[], tuple[SetAsideRecords, ...]] = tuple,
         store: Callable[[], StoreReport | None] = lambda: None,
@@ -64,6 +66,7 @@ class Condition:
         self._queues = queues
         self._moved_groups = moved_groups
         self._full_disks = full_disks
+        self._disk_speeds = disk_speeds
         self._set_aside = set_aside
         self._store = store
         self._refusal = refusal
@@ -78,6 +81,7 @@ class Condition:
         relieved_ms, (linked, unreached) = self._relieved_ms, self._peers()
         full_disks = self._full_disks()
         reports_disks = self._node.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        compares_disks = self._node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
@@ -88,6 +92,7 @@ class Condition:
             moved_groups=self._moved_groups() or UNSET,
             full_disks=full_disks if full_disks and reports_disks else UNSET,
             disk_percent=self._disk_percent() if reports_disks else UNSET,
+            disk_speeds=(self._disk_speeds() or UNSET) if compares_disks else UNSET,
             set_aside=self._set_aside(),
             store=self._store() or UNSET,
             unserved=self._unserved() or UNSET,
@@ -111,6 +116,7 @@ class Condition:
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
             troubles=self._troubles,
             full_disks=self._full_disks(),
+            disk_speeds=self._disk_speeds(),
             set_aside=self._set_aside(),
             store=self._store(),
             unserved=self._unserved(),

@@ -11,6 +11,7 @@ from typing import Final
 from metadata.broker_reports import (
     NO_TROUBLES,
     ClusterTroubles,
+    DiskSpeed,
     FullDisk,
     HangingCause,
     SetAsideRecords,
@@ -44,6 +45,8 @@ class NodeView:
     """The controller's last summary; outdated without a session."""
     full_disks: Collection[FullDisk] = ()
     """The node's own, which it knows without a controller."""
+    disk_speeds: Collection[DiskSpeed] = ()
+    """The node's own too."""
     set_aside: Collection[SetAsideRecords] = ()
     """The node's own too."""
     store: StoreReport | None = None

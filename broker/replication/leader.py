@@ -18,6 +18,7 @@ from typing import Final
 from broker.replication.divergence import EpochEnd, ReplicaLog, end_of_epoch, has_diverged, is_older_than_history
 from broker.replication.follower_progress import UNKNOWN, FollowerProgress
 from broker.replication.undecided_changes import ChangeInSyncReplicas, UndecidedChanges
+from metadata.deciding.disk_speeds import NO_SLOW_DISKS, DiskSpeeds
 from metadata.image import Partition
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
@@ -38,6 +39,10 @@ EpochInService = Callable[[int], int | None]
 
 def no_broker_in_service(_broker_id: int) -> None:
     """An `EpochInService` for a leader that has no image yet, so that no replica may join."""
+
+
+def no_slow_disks() -> DiskSpeeds:
+    return NO_SLOW_DISKS
 
 
 @dataclass(slots=True, kw_only=True)  # not frozen, as `Acknowledged`: that takes four times as long, in each round
@@ -101,10 +106,12 @@ class PartitionLeader:
 
     __slots__ = (
         "_changes",
+        "_disk_speeds",
         "_epoch_in_service",
         "_epoch_start_offset",
         "_followers",
         "_lag_time_max_ms",
+        "_min_in_sync_replicas",
         "_own_durable_end_offset",
         "_state",
         "_waited_for",
@@ -128,6 +135,7 @@ class PartitionLeader:
         lag_time_max_ms: int,
         now_ms: float,
         epoch_in_service: EpochInService = no_broker_in_service,
+        disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks,
     ) -> None:
         """The offsets are those of the leader's log now; `log_end_offset` is where this leader epoch starts."""
         assert broker_id == state.leader, (broker_id, state)
@@ -140,6 +148,7 @@ class PartitionLeader:
         self._own_durable_end_offset = durable_end_offset
         self._lag_time_max_ms = lag_time_max_ms
         self._epoch_in_service = epoch_in_service
+        self._disk_speeds = disk_speeds
         self._changes = UndecidedChanges()
         self._followers = {
             follower: FollowerProgress(follower, caught_up_ms=now_ms if follower in state.in_sync_replicas else None)
@@ -280,7 +289,7 @@ class PartitionLeader:
         is_close = follower.is_caught_up(
             leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=JOINER_AWAITED_MS
         )
-        if is_close and follower.takes_records and self._is_in_service(follower):
+        if is_close and self._is_welcome(follower):
             self._waited_for[follower.broker_id] = now_ms + JOINER_AWAITED_MS
         else:
             self._waited_for.pop(follower.broker_id, None)
@@ -293,13 +302,36 @@ class PartitionLeader:
         """Whether it is in service in the broker epoch of its last fetch (S9)."""
         return follower.has_fetched and self._epoch_in_service(follower.broker_id) == follower.broker_epoch
 
+    def _is_welcome(self, follower: FollowerProgress) -> bool:
+        """Whether the follower may join once it has caught up."""
+        return (
+            follower.takes_records
+            and self._is_in_service(follower)
+            and not self._is_too_slow(follower.broker_id, self._state.in_sync_replicas)
+        )
+
+    def _is_too_slow(self, broker_id: int, staying: tuple[int, ...]) -> bool:
+        """Whether the follower's disk is slow, and enough of the replicas that are `staying` in sync are much faster.
+
+        Replicas that are only about to join, or that a reassignment will remove, do not count (L4).
+        """
+        speeds, state = self._disk_speeds(), self._state
+        if broker_id not in speeds.slow_ids:
+            return False
+        return speeds.keeps_out(
+            broker_id,
+            [other for other in staying if other in state.in_sync_replicas and other not in state.removing_replicas],
+            is_in_sync=broker_id in state.in_sync_replicas,
+            min_in_sync_replicas=self._min_in_sync_replicas,
+        )
+
     def _may_join(self, follower: FollowerProgress) -> bool:
         """Whether the follower may join the in-sync replicas (S8).
 
         The high watermark of a new leader may be too low, so the follower must have reached the epoch's start too.
         """
         needed = max(self.high_watermark, self._epoch_start_offset)
-        return follower.log_end_offset >= needed and follower.takes_records and self._is_in_service(follower)
+        return follower.log_end_offset >= needed and self._is_welcome(follower)
 
     def _advance(self) -> bool:
         reached = self.end_once_durable(self._own_durable_end_offset)
@@ -334,10 +366,13 @@ class PartitionLeader:
         self._advance()
         if self._changes.is_pending:
             return None
-        wanted = tuple(
+        able = tuple(
             broker_id
             for broker_id in self._in_sync_order()
             if broker_id == self.broker_id or self._belongs(self._followers[broker_id], log_end_offset, now_ms)
+        )
+        wanted = tuple(
+            broker_id for broker_id in able if broker_id == self.broker_id or not self._is_too_slow(broker_id, able)
         )
         if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
             return None
@@ -400,6 +435,7 @@ class PartitionLeader:
     def _take_state(self, state: Partition, min_in_sync_replicas: int) -> None:
         """Store the partition's state, and compute once what every append needs from it."""
         self._state = state
+        self._min_in_sync_replicas = min_in_sync_replicas
         self.has_enough_in_sync = len(state.in_sync_replicas) >= state.in_sync_replicas_needed(min_in_sync_replicas)
         """Whether acks=all writes are admitted and the high watermark moves; otherwise NOT_ENOUGH_REPLICAS (S2)."""
         self.electable_replicas = {*state.in_sync_replicas, *state.eligible_leader_replicas} - {self.broker_id}

@@ -15,11 +15,12 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.clock import Clock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
-from broker.replication.leader import EpochInService
+from broker.replication.leader import EpochInService, no_slow_disks
 from broker.replication.stored_records import StoredRecords
 from broker.replication.unserved_clients import UnservedClients
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
+from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
 
@@ -88,6 +89,7 @@ class ReplicaContext:
     """See `LeaderConfirmations.confirm`."""
     on_set_aside: Callable[[], None] = lambda: None
     """Records were set aside for good (S21)."""
+    disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     store: StoredRecords | None = None
     """Needed for the replicas of tiered logs."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)

@@ -249,6 +249,7 @@ class ReplicaRole:
             lag_time_max_ms=self._context.lag_time_max_ms,
             now_ms=self._now_ms(),
             epoch_in_service=self._context.epoch_in_service,
+            disk_speeds=self._context.disk_speeds,
         )
         self._show_high_watermark(self._leader)
 

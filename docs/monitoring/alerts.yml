@@ -54,6 +54,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync what was written: its disk is slow"
+      - alert: KraftDiskTooSlow
+        expr: kraft_log_directory_slow > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Syncs in {{ $labels.path }} on {{ $labels.instance }} take over 0.5 s: `kraft status` says what the node has given up"
       - alert: KraftRequestsWait
         expr: kraft_requests_wait_seconds > 1
         for: 1m

@@ -32,6 +32,7 @@ from metadata.commands import (
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
 from metadata.deciding.decisions import decide
+from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.elections import Election, SettledTopics, elect
 from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
@@ -277,6 +278,7 @@ class Controller:
             policy=self._settings.topics,
             new_id=new_id,
             full_brokers=self._full_brokers(),
+            disk_speeds=self._disk_speeds(),
             growing_factor=growing_factor(image, wanted_voters=wanted_voters, voters_count=self.voters_count()),
         )
 
@@ -294,6 +296,14 @@ class Controller:
     def _full_brokers(self) -> set[int]:
         """The brokers whose last heartbeat reported a full disk."""
         return {b for b, session in self._sessions.items() if full_disks_of(session.report)}
+
+    def _disk_speeds(self) -> DiskSpeeds:
+        reports = (session.report for session in self._sessions.values() if session.report is not None)
+        return DiskSpeeds(disk for report in reports for disk in report.disk_speeds or ())
+
+    def _passed_over(self) -> set[int]:
+        """The brokers that become leaders only if no other can: their disks are full or slow."""
+        return self._full_brokers() | self._disk_speeds().passed_over()
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
         """The proposal that gives a new cluster the latest metadata version, if it is due.
@@ -343,7 +353,7 @@ class Controller:
         settings = self._settings
         if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
             return
-        usable, reports = set(self.usable_brokers(image, now_ms)) - self._full_brokers(), self._sessions
+        usable, reports = set(self.usable_brokers(image, now_ms)) - self._passed_over(), self._sessions
         able = [b for b in usable if self._overload_handover.may_lead_more(b, reports[b].report, now_ms=now_ms)]
         changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
         if len(changes) < MAX_CHANGES_PER_COMMAND:
@@ -410,7 +420,7 @@ class Controller:
         self, image: Image, brokers: Mapping[int, Broker], settled: SettledTopics | None = None
     ) -> Election:
         defaults = topic_defaults(self._settings.topics.broker_defaults, image.broker_configs)
-        return elect(image, brokers, defaults, settled, full=self._full_brokers())
+        return elect(image, brokers, defaults, settled, full=self._passed_over())
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
         """False for `proposal_retry_ms` after the same command was proposed."""

@@ -7,6 +7,7 @@ from uuid import UUID
 
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.broker_settings import topic_defaults
+from metadata.deciding.disk_speeds import NO_SLOW_DISKS, DiskSpeeds
 from metadata.deciding.elections import TopicRules
 from metadata.image import Image, Topic
 from metadata.locations import Locations, location_of
@@ -41,6 +42,7 @@ class DecisionContext:
     new_id: UUID
     full_brokers: Collection[int] = ()
     """Brokers that have reported a full disk."""
+    disk_speeds: DiskSpeeds = NO_SLOW_DISKS
     growing_factor: int = 1
     """The replicas that a growing topic should have now."""
 
@@ -48,6 +50,11 @@ class DecisionContext:
     def locations(self) -> Locations:
         """Where the registered brokers run."""
         return {b.broker_id: location_of(b.rack, b.peer.host) for b in self.image.brokers.values()}
+
+    @cached_property
+    def passed_over(self) -> Collection[int]:
+        """The brokers that become leaders only if no other can: their disks are full or slow."""
+        return {*self.full_brokers, *self.disk_speeds.passed_over()}
 
     @property
     def brokers_with_space(self) -> Sequence[int]:

@@ -242,7 +242,7 @@ def _new_assignments(placed: Sequence[tuple[int, ...]], context: DecisionContext
 
 def _new_assignment(replicas: tuple[int, ...], context: DecisionContext) -> PartitionAssignment:
     """The assignment with the first replica in service as leader, one with space if possible; none if all are down."""
-    leader = first_with_space([r for r in replicas if context.image.brokers[r].in_service], context.full_brokers)
+    leader = first_with_space([r for r in replicas if context.image.brokers[r].in_service], context.passed_over)
     epoch = -1 if leader == -1 else context.image.brokers[leader].epoch
     return PartitionAssignment(replicas=replicas, leader=leader, leader_broker_epoch=epoch)
 
@@ -402,7 +402,7 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
         rules = context.rules_of(context.image.topics[topic_id])
         lost = frozenset((broker.broker_id,))
         change = next_state(
-            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.full_brokers
+            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.passed_over
         )
         # New epochs in any case, so that a leader with an old state cannot add the replica to the in-sync ones.
         change = change or raise_partition_epoch(topic_id, index, partition, context.image.brokers)

@@ -1,8 +1,9 @@
 """Elect leaders and choose in-sync replicas for the brokers that are in service (KIP-966, rules S3, S10, L2).
 
 Pure functions from an image to partition changes. Candidates are the in-sync replicas, then the eligible leader
-replicas, in the partition's replica order, those with a full disk last (S19). Other replicas lead only if the topic
-allows unclean elections, the last known leader first. A stopping broker leads on only where no other broker is in sync.
+replicas, in the partition's replica order, those with a full or slow disk last (S19). Other replicas lead only if the
+topic allows unclean elections, the last known leader first. A stopping broker leads on only where no other broker is in
+sync.
 
 Invariants
 - A replica that leaves the in-sync ones stays eligible while fewer than the minimum are in sync: until then the high
@@ -81,7 +82,7 @@ def elect(
 ) -> Election:
     """The changes that the state of `brokers` requires; checks the partitions of topics that are not `settled`.
 
-    `full`: brokers with a full disk.
+    `full`: brokers with a full or slow disk.
     """
     known = SettledTopics() if settled is None else settled
     election = Election()
@@ -131,7 +132,7 @@ def next_state(
     """The change that one partition needs, or None.
 
     `lost`: replicas with damaged or missing data (S18). `placement`: the new placement; without one the partition keeps
-    its own, or completes its reassignment. `full`: brokers with a full disk.
+    its own, or completes its reassignment. `full`: brokers with a full or slow disk.
     """
     lost |= _lost_everything(partition, brokers)
     state = partition if placement is None else with_placement(partition, placement)

@@ -2,7 +2,7 @@
 
 Pure. Refuses a leader that is not in service, or not in sync unless the election is unclean; and an unclean election
 while the partition has a leader or can elect one without data loss (L2). A broker with a full disk does not replace a
-leader that has space: it would hand the partition back.
+leader that has space, nor one with a slow disk a much faster leader: it would hand the partition back.
 """
 
 from collections.abc import Iterator
@@ -109,13 +109,15 @@ def _preferred_leader(partition: Partition, context: DecisionContext) -> int:
             f"the preferred replica {first} is not in service and in sync; in sync are "
             f"{list(partition.in_sync_replicas)}",
         )
-    _check_space(partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
+    _check_disk(partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
     return first
 
 
-def _check_space(partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
+def _check_disk(partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
     if leader in context.full_brokers and partition.leader not in context.full_brokers:
         raise RefusedError(code, f"broker {leader} has a full disk and would refuse writes: free space there first")
+    if partition.leader not in context.full_brokers and context.disk_speeds.must_wait(leader, behind=partition.leader):
+        raise RefusedError(code, f"broker {leader} has a slow disk and would delay clients: see `kraft status`")
 
 
 def _designated_leader(partition: Partition, leader: int | None, context: DecisionContext) -> int:
@@ -126,7 +128,7 @@ def _designated_leader(partition: Partition, leader: int | None, context: Decisi
                 ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
                 f"no other replica than the leader {partition.leader} is in service and in sync",
             )
-        leader = first_with_space(able, context.full_brokers)
+        leader = first_with_space(able, context.passed_over)
     if leader == partition.leader:
         raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"broker {leader} leads already")
     if leader not in partition.replicas:
@@ -138,7 +140,7 @@ def _designated_leader(partition: Partition, leader: int | None, context: Decisi
             ErrorCode.INELIGIBLE_REPLICA,
             f"broker {leader} is not in service and in sync: it could lack acknowledged records; choose one of {able}",
         )
-    _check_space(partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
+    _check_disk(partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
     return leader
 
 

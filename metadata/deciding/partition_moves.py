@@ -53,7 +53,7 @@ def _change(requested: PartitionReassignment, context: DecisionContext, *, may_r
         context.image.brokers,
         context.rules_of(topic),
         placement=placement,
-        full=context.full_brokers,
+        full=context.passed_over,
     )
     if change is not None and change.leader == -1 and partition.leader != -1:
         raise RefusedError(

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import power_cut
+from tests.faults import power_cut, slow_disks
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
@@ -238,6 +238,34 @@ def slow_disk(strike: Strike) -> Iterator[None]:
         yield
     finally:
         calls.heal()
+    _end_long_wait(strike)
+
+
+@contextlib.contextmanager
+def dying_disk(strike: Strike) -> Iterator[None]:
+    """Delay every sync until the victim has left the in-sync replicas; half of the time another node dies then."""
+    calls, other = strike.calls, strike.chance.choice(strike.others)
+    for area in strike.chance.choice(((DATA,), (DATA, METADATA))):
+        calls.delay_syncs(area, slow_disks.SYNC_S)
+    try:
+        deadline = Deadline(slow_disks.LEFT_WITHIN_S)
+        deadline.wait_until(lambda: slow_disks.has_left(strike.victim, asked=other), "the slow node has left (L4)")
+        if strike.chance.random() < 0.5:
+            other.kill()
+        yield
+    finally:
+        calls.heal()
+    strike.field.begin_dead()
+    _end_long_wait(strike)
+
+
+def _end_long_wait(strike: Strike) -> None:
+    """Restart a victim whose wait for its return has grown, as the manual says, since L1 does not cover that wait."""
+    is_slow = f"the disk of node {strike.victim.node_id} is slow"
+    Deadline(HEALED_S).wait_until(lambda: is_slow not in slow_disks.health_text(strike.victim), "the syncs are fast")
+    if slow_disks.waits_long(strike.victim):
+        strike.victim.kill()
+        strike.field.start(strike.victim)
 
 
 def _cut_power(strike: Strike, nodes: list[Node]) -> None:
@@ -428,6 +456,7 @@ KINDS: dict[str, Kind] = {
     "disk-full": disk_full,
     "disk-error": disk_error,
     "slow-disk": slow_disk,
+    "dying-disk": dying_disk,
     "power": power,
     "power-all": power_of_all,
     "corruption": corruption,
@@ -440,7 +469,7 @@ KINDS: dict[str, Kind] = {
     "lost": lost_node,
     NOTHING: nothing,
 }
-ALONE = {"growth", "voters", "lost", "rolling", "corruption", "kill-all", "power-all", NOTHING}
+ALONE = {"growth", "voters", "lost", "rolling", "corruption", "dying-disk", "kill-all", "power-all", NOTHING}
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}
 """At most one of these at a time, since each stops the victim's process."""
@@ -475,7 +504,7 @@ def draw_victim(field: Battlefield, topic: str, partitions: int, chance: random.
 
 
 def needs_compiler(name: str) -> bool:
-    return name in {"disk-full", "disk-error", "slow-disk", "power", "power-all", "clock"}
+    return name in {"disk-full", "disk-error", "slow-disk", "dying-disk", "power", "power-all", "clock"}
 
 
 assert sys.platform == "linux", "SIGSTOP, /proc and prlimit are as Linux has them"

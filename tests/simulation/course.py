@@ -106,9 +106,13 @@ class ReplicationCourse(Course):
         self._consumer.run(self._consumer.read(), "consumer")
         self._slow_readers.run(self._slow_readers.read(), "slow readers")
         self._memory.begin()
+        await self._before_faults()
         self._nemesis.begin()
         await self._cluster.run_for(FAULTS_S)
         self._nemesis.stop()
+
+    async def _before_faults(self) -> None:
+        """A kind of run may add a phase in which the clients work and the nemesis does not."""
 
     async def _heal(self) -> None:
         """Wait until all replicas are in sync, all memory is released, and everything is written and read."""

@@ -16,6 +16,7 @@ from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
+from tests.simulation.slow_disks import SlowDiskCourse
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.tiering.course import TieredCourse, TieredTransactionsCourse
 from tests.simulation.tiering.faults import TieredNemesis, TieredTransactionNemesis
@@ -26,6 +27,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 
 REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
+SLOW_DISKS: Final = "slow-disks"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
@@ -49,6 +51,7 @@ class Kind(NamedTuple):
 KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
     CLOCKS: Kind(ReplicationCourse, OnlyClocks),
+    SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),

@@ -30,10 +30,11 @@ from logstore.partition_log import PartitionLog
 from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_state import ProducerState
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
+from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS, OPERATOR
+from tests.simulation.kinds import CLOCKS, OPERATOR, SLOW_DISKS
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.watch import TOPIC
@@ -369,6 +370,15 @@ def files_are_as_old_as_they_say() -> Iterator[None]:
 @mutant("a node deletes by a clock that it has not compared", "S20", kind=CLOCKS)
 def every_clock_is_right() -> Iterator[None]:
     with patch.object(ClockCheck, "deletion_ms", lambda check: check._clock.wall_ms()):
+        yield
+
+
+# ---- slow disks
+
+
+@mutant("every slow replica leaves, however few stay in sync", "L4", kind=SLOW_DISKS)
+def slow_replicas_always_leave() -> Iterator[None]:
+    with patch.object(DiskSpeeds, "keeps_out", lambda *_, **__: True):
         yield
 
 

@@ -27,6 +27,7 @@ from tests.simulation.kinds import (
     OPERATOR,
     QUEUES,
     REPLICATION,
+    SLOW_DISKS,
     TIERED_TRANSACTIONS,
     TIERING,
     TRANSACTIONS,
@@ -149,6 +150,12 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"
     assert ran.faults["clock"] >= 10
     assert ran.acknowledged >= 1_000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_slow_disks_are_left_out_and_lose_nothing_when_other_faults_come(seed: int) -> None:
+    assert checked(seed, SLOW_DISKS).faults["lasting slow disk"]
 
 
 @pytest.mark.timeout(300)

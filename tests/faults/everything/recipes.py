@@ -12,6 +12,8 @@ import time
 from collections.abc import Callable, Iterator
 from uuid import uuid4
 
+from tests.faults import slow_disks
+from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.clients import Group
 from tests.faults.everything.evidence import STATE, TOPICS
@@ -19,6 +21,7 @@ from tests.faults.everything.world import AHEAD, GROUPS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
 from tests.faults.operator import backups
+from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.faults.store import store_down
 from tests.faults.transactions.history import Write
 from tests.faults.transactions.kafka_requests import KafkaRequests, StepError
@@ -77,6 +80,29 @@ def new_disk(world: World) -> None:
         backups.wipe(node)
     world.go_on()
     world.start(node, options=FORMAT)
+
+
+def slow_disk(world: World) -> None:
+    """A node's syncs take 1.5 s until the others go on without it, and a backup runs meanwhile."""
+    if not calls_can_fail():
+        world.evidence.counts["slow disks left out for lack of a C compiler"] += 1
+        return
+    slow, other = world.chance.sample(world.nodes, 2)
+    with contextlib.closing(FailingCalls(slow.directory)) as calls:
+        world.stop(slow)
+        usual, slow.environment = slow.environment, {**slow.environment, **calls.environment()}
+        world.start(slow)
+        slow.environment = usual
+        world.wait_well()
+        world.advisor.run("partition", "transfer-leader", "--preferred")
+        for area in world.chance.choice(((DATA,), (DATA, METADATA))):
+            calls.delay_syncs(area, slow_disks.SYNC_S)
+        try:
+            world.advisor.wait(lambda: slow_disks.has_left(slow, asked=other), "the slow node has left (L4)")
+            world.go_on()
+            world.advisor.run("backup")
+        finally:
+            calls.heal()
 
 
 def lost_majority(world: World) -> None:
@@ -341,7 +367,7 @@ def rehearsal(world: World) -> None:
 RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
-        *(killed, new_disk, lost_majority, lost_directories, second_quorum),
+        *(killed, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, keep_backups, open_transaction),
         *(failing_store, lost_object, lost_cluster, rehearsal),
