@@ -14,7 +14,7 @@ session or a wait outlives the ACLs that allowed it. Invariants:
   since some changes have no event (retention moves the log start);
 - a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch;
 - the long wait of an idle follower delays nothing. It ends at any change of a partition, with or without records, and
-  when all partitions are due to be read. So the leader hears of each as often as from a busy follower.
+  when all partitions are due to be read. So each is in a fetch as often as it is for a busy follower.
 """
 
 import asyncio

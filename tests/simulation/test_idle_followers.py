@@ -161,7 +161,7 @@ def test_s7_an_idle_follower_never_looks_silent(cluster):
     play(cluster, story)
 
 
-def test_s7_a_leader_that_has_not_heard_of_its_successor_is_left_as_soon_as_by_a_busy_follower(cluster):
+def test_s7_a_leader_that_does_not_know_its_successor_is_left_as_soon_as_by_a_busy_follower(cluster):
     async def story(idle: Idle) -> None:
         follower = cluster.processes[idle.follower_ids[0]].node
         cluster.act_as(follower.broker_id, lambda: follower._fetchers.unfollow(idle.key))
