@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kraft.background.backoff import Backoff, pause_after_s, wait_for_event
+from kraft.background.backoff import Alarm, Backoff, pause_after_s, wait_for_event
 from kraft.background.tasks import Tasks
 
 
@@ -67,3 +67,16 @@ async def test_an_event_ends_one_wait():
     await wait_for_event(event, None)
     assert not event.is_set()
     await wait_for_event(event, 0.001)
+
+
+async def test_an_alarm_ends_all_pauses_and_the_next_one_is_short_again():
+    alarm = Alarm()
+    backoffs = [Backoff(0.001, 3600, alarm=alarm) for _ in range(2)]
+    for backoff in backoffs:
+        backoff.next_s = 3600
+    pauses = asyncio.gather(*(backoff.pause() for backoff in backoffs))
+    await asyncio.sleep(0)
+    alarm.ring()
+    async with asyncio.timeout(20):
+        await pauses
+        await backoffs[0].pause()

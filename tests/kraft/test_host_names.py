@@ -94,3 +94,13 @@ async def test_replication_and_forwarding_connect_while_the_name_server_hangs(dn
     for writer in writers:
         writer.close()
     server.close()
+
+
+async def test_a_port_refuses_only_if_it_does_at_every_address_of_its_name(dns):
+    dns.answer = ["127.0.0.2", "127.0.0.1"]
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+        assert not await host_names.refuses(NAME, port, timeout_s=20)
+    assert await host_names.refuses(NAME, port, timeout_s=20)
+    dns.answer = socket.gaierror(socket.EAI_NONAME, "no such name")
+    assert not await host_names.refuses("other.test", port, timeout_s=20)

@@ -1,0 +1,109 @@
+"""Real nodes replace a dead one without its session, and stop believing a sign that has lied (S24, L3)."""
+
+import asyncio
+
+import pytest
+
+from broker.controller import failover
+from broker.groups.host import OFFSETS_TOPIC
+from kraft.peers import transport as peer_transport
+from metadata.image import SAFEGUARDS_METADATA_VERSION
+from tests.api.kafka.raw_client import RawClient
+from tests.clusters import RealCluster
+from tests.waiting import until
+from wire.messages import ApiKey
+from wire.messages.find_coordinator import FindCoordinatorRequest
+from wire.messages.metadata import MetadataRequest
+
+FOR_EVER_S = 600.0
+SETTINGS = [
+    "broker.session.timeout.ms=600000",
+    "broker.heartbeat.interval.ms=50",
+    "offsets.topic.num.partitions=3",
+    "offsets.topic.replication.factor=3",
+]
+
+
+@pytest.fixture
+async def three(tmp_path, monkeypatch):
+    """No session ends, and no answer stops waiting for a successor."""
+    monkeypatch.setattr(failover, "HOLD_S", FOR_EVER_S)
+    monkeypatch.setattr(failover, "LISTED_S", FOR_EVER_S)
+    async with RealCluster(tmp_path, 3, SETTINGS) as cluster:
+        nodes = cluster.running_nodes
+        await until(lambda: all(node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION for node in nodes))
+        await until(lambda: all(len(node.quorum.connected_ids) == 2 for node in nodes))
+        await nodes[0].groups.make_topic()
+        await cluster.led(OFFSETS_TOPIC, 3)
+        yield cluster
+
+
+def transport_of(node):
+    return node.quorum._member.transport
+
+
+def break_link(node, peer_id):
+    node.quorum._to_member.call(lambda: transport_of(node).connection_of(peer_id).close())
+
+
+async def test_clients_that_ask_at_the_death_of_the_controller_get_its_successors(three, monkeypatch):
+    dead_id = three.running_nodes[0].quorum.leader_id
+    asked = three.members[dead_id % 3 + 1]
+    may_probe, refuses = [], peer_transport.refuses
+
+    async def late_refuses(*address, timeout_s):
+        await until(lambda: may_probe)
+        return await refuses(*address, timeout_s=timeout_s)
+
+    monkeypatch.setattr(peer_transport, "refuses", late_refuses)
+    await three.members[dead_id].stop()
+    await until(asked.node.failover.successor_wait_s)
+    first, second = [await RawClient.connect(asked.listener.port) for _ in range(2)]
+    answers = asyncio.gather(
+        first.ask(ApiKey.METADATA, MetadataRequest(topics=None)),
+        second.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=list("abc"))),
+    )
+    assert not (await asyncio.wait([answers], timeout=0.1))[0], "the answers have named the dead broker"
+    may_probe.append(True)
+    metadata, coordinators = await answers
+    first.writer.close()
+    second.writer.close()
+    living_ids = {1, 2, 3} - {dead_id}
+    assert living_ids == {partition.leader_id for partition in metadata.topics[0].partitions}
+    assert living_ids == {coordinator.node_id for coordinator in coordinators.coordinators}
+    assert {1, 2, 3} == {broker.node_id for broker in metadata.brokers}
+
+
+async def test_after_one_false_sign_no_node_believes_the_next(three, monkeypatch):
+    controller = three.members[three.running_nodes[0].quorum.leader_id].node
+    victim, third = (node for node in three.running_nodes if node is not controller)
+    is_rejecting, connect = [True], peer_transport.connect
+    ports = {three.directories.peer_ports[node.broker_id] for node in (controller, victim)}
+
+    async def rejecting_connect(factory, host, port, **options):
+        if is_rejecting and port in ports:
+            raise ConnectionRefusedError("rejected")
+        return await connect(factory, host, port, **options)
+
+    async def always_refuses(*_, **__):
+        return True
+
+    monkeypatch.setattr(peer_transport, "connect", rejecting_connect)
+    monkeypatch.setattr(peer_transport, "refuses", always_refuses)
+    break_link(controller, victim.broker_id)
+    await until(lambda: third.image.brokers[victim.broker_id].is_fenced_early)
+    is_rejecting.clear()
+    await until(lambda: not third.image.brokers[victim.broker_id].fenced)
+
+    await three.members[victim.broker_id].stop()
+    for node in (controller, third):  # the third node has learned it from the image alone
+        deaths = transport_of(node).deaths
+        await until(lambda deaths=deaths: victim.broker_id in deaths._refused_ids)
+        assert not deaths.dead_ids
+
+
+async def test_a_setting_leaves_deaths_to_the_timeouts(tmp_path):
+    async with RealCluster(tmp_path, 1, ["fast.failover.enable=false"]) as cluster:
+        (node,) = cluster.running_nodes
+        await until(lambda: node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION)
+        assert not transport_of(node).deaths.is_watching
