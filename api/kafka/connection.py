@@ -38,6 +38,7 @@ from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity
 from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
+from broker.fetches.partition_fetches import FetchSet  # noqa: TC001 - the compiler needs it
 from broker.metrics import FOLLOWERS
 from kraft.peers.connection import watch_for_dead_peer
 from kraft.peers.mutual_tls import is_certificate_of
@@ -91,6 +92,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._apis = self._served = apis
         self.client_software = ""
         self.record_checks = RecordChecks()
+        self.last_long_poll: FetchSet | None = None
         self.throttle = Throttle(context.node.quota_usage, on_change=self._on_throttle_change)
         self._context = context
         self._settings: KafkaSettings = context.settings

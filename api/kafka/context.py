@@ -159,6 +159,8 @@ class Caller(Protocol):
 
     record_checks: RecordChecks
     throttle: Throttle
+    last_long_poll: FetchSet | None
+    """The partitions of the last consumer's fetch that had to wait on this connection; it may be answered by now."""
 
     @property
     def listener(self) -> ListenerContext: ...

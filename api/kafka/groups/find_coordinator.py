@@ -37,6 +37,7 @@ Host = GroupHost | TransactionHost
 def handle(
     caller: Caller, header: RequestHeader, request: FindCoordinatorRequest
 ) -> NowOrLater[FindCoordinatorResponse]:
+    _end_long_poll(caller)
     try:
         host = _host(caller, request.key_type)
     except RefusedError as refused:
@@ -44,6 +45,16 @@ def handle(
     if not host.has_topic:
         return asyncio.ensure_future(_create_topic(caller, header.api_version, request, host))
     return after_failover(caller.listener.context.node, lambda: _answer(caller, header.api_version, request, host))
+
+
+def _end_long_poll(caller: Caller) -> None:
+    """End the wait of an earlier fetch on this connection, because answers leave in the order of their requests.
+
+    librdkafka repeats a failed commit after 0.1 s. If it learns the coordinator later than that, the commit fails again
+    and it asks once more. Behind the fetches of a quiet partition, that would go on for many seconds.
+    """
+    if caller.last_long_poll is not None and (waiting := caller.last_long_poll.waiting) is not None:
+        waiting.end_soon()
 
 
 async def _create_topic(

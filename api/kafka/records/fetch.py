@@ -138,6 +138,8 @@ class _Fetch:
                 answer.add_done_callback(partial(_cancel, read))  # also if the task never starts
         else:
             answer = context.fetches.fetch(self.fetched, bounds, self.answer)
+        if self.fetched.follower is None and not isinstance(answer, FetchResponse):
+            self._caller.last_long_poll = self.fetched
         if self._session is None and not isinstance(answer, FetchResponse):
             answer.add_done_callback(lambda _: self._forget())  # also if it is cancelled
         return answer

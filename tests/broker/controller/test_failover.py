@@ -12,6 +12,7 @@ from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.messages import ApiKey
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from wire.messages.find_coordinator import FindCoordinatorRequest
 from wire.messages.metadata import MetadataRequest
 
@@ -100,6 +101,19 @@ async def test_after_one_false_sign_no_node_believes_the_next(three, monkeypatch
         deaths = transport_of(node).deaths
         await until(lambda deaths=deaths: victim.broker_id in deaths._refused_ids)
         assert not deaths.dead_ids
+
+
+async def test_the_question_for_a_coordinator_does_not_wait_behind_a_long_poll(tmp_path):
+    async with RealCluster(tmp_path, 1, ["offsets.topic.num.partitions=1"]) as cluster:
+        topic = await cluster.create()
+        client = await RawClient.connect(cluster.members[1].listener.port)
+        wanted = FetchTopic(topic_id=topic.topic_id, partitions=[FetchPartition(partition=0, partition_max_bytes=100)])
+        client.send(ApiKey.FETCH, FetchRequest(max_wait_ms=600_000, min_bytes=1, topics=[wanted]))
+        await until(lambda: cluster.context.fetches.waiting_count)
+        client.send(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=["a"]))
+        assert 0 == (await client.answer(timeout_s=15)).error_code
+        assert ["a"] == [coordinator.key for coordinator in (await client.answer()).coordinators]
+        client.writer.close()
 
 
 async def test_a_setting_leaves_deaths_to_the_timeouts(tmp_path):
