@@ -48,12 +48,12 @@ class SlowDiskHandover:
         self._reports: dict[int, tuple[float, list[DiskSpeed]]] = {}
         """By broker: when the controller has last named its disks, and those disks."""
         self._full_ids: set[int] = set()
-        self._resigns_at_ms = 0.0
+        self._resigns_at_ms = self._compares_until_ms = 0.0
         self._is_due = asyncio.Event()
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Take the controller's summary from the answer to a heartbeat."""
-        if not troubles.disk_speeds and not self._reports:
+        if not (troubles.disk_speeds or self._reports or self._directories.are_compared):
             return
         now_ms, named = self._node.clock.monotonic_ms(), dict[int, tuple[float, list[DiskSpeed]]]()
         for disk in troubles.disk_speeds or ():
@@ -61,10 +61,12 @@ class SlowDiskHandover:
         recent = {by: report for by, report in self._reports.items() if now_ms - report[0] < REMEMBERED_MS}
         self._reports = recent | named
         self.speeds = DiskSpeeds(disk for _, disks in self._reports.values() for disk in disks)
-        self._directories.are_compared = bool(self.speeds)
-        self._full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
         if self.speeds:
+            self._compares_until_ms = now_ms + REMEMBERED_MS
             self._is_due.set()
+        # The reports outlast the last slow disk, so that every leader learns at once that it is well.
+        self._directories.are_compared = now_ms < self._compares_until_ms
+        self._full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
 
     async def run(self) -> None:
         """Act on slow disks until cancelled."""

@@ -164,6 +164,14 @@ def test_a_new_controller_that_knows_no_disk_yet_does_not_bring_the_slow_one_bac
     assert not handover.speeds
 
 
+def test_a_node_that_is_well_again_says_so_for_as_long_as_others_remember_that_it_was_slow():
+    clock, directories = SimpleNamespace(monotonic_ms=lambda: 0), SimpleNamespace()
+    handover = slow_disk_handover.SlowDiskHandover(SimpleNamespace(clock=clock), None, directories, None)
+    for disks in (disks_of(2, 2, 1500), disks_of(2, 2, 2)):
+        handover.on_troubles(ClusterTroubles(disk_speeds=disks))
+    assert (False, True) == (bool(handover.speeds), directories.are_compared)
+
+
 class HangingStorage(PosixStorage):
     """Syncs of other threads than the loop's hang beneath `hanging` until `is_mended` is set."""
 
@@ -189,6 +197,7 @@ async def test_a_controller_with_one_hanging_directory_gives_up_everything_and_r
     monkeypatch.setattr(log_directories, "TICK_S", 0.03)
     monkeypatch.setattr(slow_disk_handover, "PAUSE_S", 0.03)
     monkeypatch.setattr(slow_disk_handover, "RESIGNS_EVERY_MS", 200)
+    monkeypatch.setattr(slow_disk_handover, "REMEMBERED_MS", 500)
     monkeypatch.setattr(sync_times, "FIRST_WAIT_MS", 100)
     cluster = RealCluster(tmp_path, 3, ["broker.heartbeat.interval.ms=50"])
     new_node = cluster.directories.node
