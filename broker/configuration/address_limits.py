@@ -2,8 +2,10 @@
 
 import socket
 from collections.abc import Mapping
+from functools import partial
 
 from broker.configuration.config_values import split_list
+from broker.configuration.name_lookups import look_up
 
 
 def address_limits(text: str) -> Mapping[str, int]:
@@ -11,8 +13,9 @@ def address_limits(text: str) -> Mapping[str, int]:
     limits: dict[str, int] = {}
     for entry in split_list(text):
         host, _, count = entry.rpartition(":")
+        ask = partial(socket.getaddrinfo, host.strip("[] "), None)
         try:
-            found = socket.getaddrinfo(host.strip("[] "), None) if host and count.strip().isdecimal() else []
+            found = look_up(ask) if host and count.strip().isdecimal() else []
         except (OSError, UnicodeError):
             found = []
         if not found:

@@ -7,8 +7,9 @@ Invariants: `advertised` has one entry for each listener, in the same order; the
 """
 
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -23,6 +24,7 @@ from broker.configuration.listener_keys import (
     warn_of_unused,
 )
 from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem, listener_tls
+from broker.configuration.name_lookups import look_up
 from broker.configuration.node_config import NodeConfig
 
 DEFAULT_KAFKA: Final = Listener("PLAINTEXT", "127.0.0.1", 9092)
@@ -147,7 +149,8 @@ def _advertised(
     by_name = {listener.name: listener for listener in named if listener.name not in controllers}
     if unknown := by_name.keys() - {listener.name for listener in clients}:
         raise refuse(settings["advertised.listeners"], f"listeners has no {min(unknown)}")
-    advertised = tuple(_with_host(by_name.get(one.name, one), one) for one in clients)
+    machine_name = cache(_machine_name)
+    advertised = tuple(_with_host(by_name.get(one.name, one), one, machine_name) for one in clients)
     for listener in advertised:
         if listener.host in ALL_ADDRESSES:
             reason = "others need one address that reaches this node, not all of them"
@@ -157,10 +160,21 @@ def _advertised(
     return advertised
 
 
-def _with_host(advertised: Listener, listener: Listener) -> Listener:
+def _with_host(advertised: Listener, listener: Listener, machine_name: Callable[[], str]) -> Listener:
     """An address without a host means this machine's name, as in Kafka, unless the listener has one address only."""
-    host = advertised.host or (socket.getfqdn() if listener.host in ALL_ADDRESSES else listener.host)
+    host = advertised.host or (machine_name() if listener.host in ALL_ADDRESSES else listener.host)
     return replace(advertised, host=host, tls=listener.tls)
+
+
+def _machine_name() -> str:
+    """The full name of this machine. Without an answer the node does not guess one, which clients might not reach."""
+    try:
+        return look_up(socket.getfqdn)
+    except TimeoutError as error:
+        raise ConfigError(
+            f"advertised.listeners has no host, and this machine's name is not known, because {error}: "
+            "state the host there, or mend the name server"
+        ) from None
 
 
 def _replication(name: str | None, clients: tuple[Listener, ...], settings: Settings) -> str | None:

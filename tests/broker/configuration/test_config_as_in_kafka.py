@@ -1,10 +1,12 @@
 """A file that starts Kafka starts a node, and means the same: Java's syntax, Kafka's defaults, config providers."""
 
 import socket
+import threading
 from pathlib import Path
 
 import pytest
 
+from broker.configuration import name_lookups
 from broker.configuration.config import ConfigError, Listener, load_config
 from broker.configuration.config_file import escaped, properties_settings, read_config_file, with_lines
 from broker.configuration.restart_settings import without_settled
@@ -132,6 +134,27 @@ def test_an_advertised_address_without_a_host_has_the_name_of_the_machine(tmp_pa
     assert ["PLAINTEXT://:9092", "PLAINTEXT://kafka1.example.com:9092"] == [
         str(one) for one in (*config.kafka_listeners, *config.advertised_kafka)
     ]
+
+
+def test_the_name_of_the_machine_is_looked_up_once_for_all_listeners(tmp_path, monkeypatch):
+    monkeypatch.setattr(socket, "getfqdn", iter(["kafka1.example.com"]).__next__)
+    text = "listeners=PLAINTEXT://:9092,B://:9094\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT"
+    config, _ = load(tmp_path, text, "insecure.listeners=true")
+    assert ["kafka1.example.com"] * 2 == [listener.host for listener in config.advertised_kafka]
+
+
+def test_a_name_server_that_hangs_does_not_hold_the_start_for_ever(tmp_path, monkeypatch):
+    is_over = threading.Event()
+    monkeypatch.setattr(name_lookups, "LOOKUP_TIMEOUT_S", 0.01)
+    for name in ("getfqdn", "getaddrinfo"):
+        monkeypatch.setattr(socket, name, lambda *_: is_over.wait(20))
+    try:
+        with pytest.raises(ConfigError, match=r"the name server has given no answer for 0\.01 s: state the host"):
+            load(tmp_path, "listeners=PLAINTEXT://:9092", "insecure.listeners=true")
+        config, _ = load(tmp_path, "max.connections.per.ip.overrides=a.test:5")
+        assert "a.test:5 is left out" in config.unmet_prohibitions[0]
+    finally:
+        is_over.set()
 
 
 def test_all_addresses_of_ipv6_include_those_of_ipv4_unless_another_listener_has_them(tmp_path):

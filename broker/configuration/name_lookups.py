@@ -1,0 +1,32 @@
+"""Look-ups of names while a configuration is read, which is before the node has a loop.
+
+The system's resolver has no timeout that a caller can set. So each look-up runs in a thread that can be left behind.
+"""
+
+import threading
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+LOOKUP_TIMEOUT_S: Final = 60.0
+"""As long as a node waits for the name of one of its listeners, because it does not start without the answer."""
+
+Answer = TypeVar("Answer")
+
+
+def look_up(ask: Callable[[], Answer]) -> Answer:
+    """Return what `ask` returns, or raise what it raises; raises TimeoutError after `LOOKUP_TIMEOUT_S`."""
+    answers: list[Answer] = []
+    errors: list[Exception] = []
+
+    def run() -> None:
+        try:
+            answers.append(ask())
+        except (OSError, ValueError) as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=run, name="name-lookup", daemon=True)
+    thread.start()
+    thread.join(LOOKUP_TIMEOUT_S)
+    if answers:
+        return answers[0]
+    raise errors[0] if errors else TimeoutError(f"the name server has given no answer for {LOOKUP_TIMEOUT_S:g} s")
