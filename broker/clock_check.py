@@ -63,6 +63,14 @@ class ClockCheck:
         majority_ms = self.majority_ms()
         return wall_ms if majority_ms is not None and abs(wall_ms - majority_ms) <= APART_MS_MAX else NOTHING_IS_OLD_MS
 
+    def dating_ms(self) -> int:
+        """The date for what expires by age: the wall time, or the majority's if this node's clock is far behind.
+
+        A date from a clock that is behind would make every right clock take a new thing for an old one.
+        """
+        wrong = self.wrong_clock()
+        return self._clock.wall_ms() - (min(wrong.ahead_ms or 0, 0) if wrong is not None else 0)
+
     def majority_ms(self) -> int | None:
         """The present time of the majority; None if no answer to this process has had it yet."""
         at_zero_ms = self._majority_at_zero_ms

@@ -429,6 +429,7 @@ class Node:
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
             on_set_aside=self._directories.on_set_aside,
+            dating_ms=self.clock_check.dating_ms,
             disk_speeds=lambda: self._slow_disks.speeds,
             store=self.remote,
             unserved=self.unserved,

@@ -218,7 +218,7 @@ class Shard(ABC, Generic[Core]):
         return result
 
     def now(self) -> Now:
-        return Now(self._node.clock.monotonic_ms(), self._node.clock.wall_ms())
+        return Now(self._node.clock.monotonic_ms(), self._node.clock_check.dating_ms())
 
     def _cancel_call(self, _: str, call: Call[Any], /) -> None:
         """The client of this call has disconnected."""

@@ -7,11 +7,13 @@ from msgspec import UNSET
 
 from api.faults.parent_process import MovedClock
 from broker.clock_check import NOTHING_IS_OLD_MS, ClockCheck
+from broker.coordination.shard import Shard
 from broker.disks.log_cleaning import LogCleaning
 from broker.health.trouble_reasons import NodeView, clock_reasons
 from broker.machine import THIS_MACHINE, Machine
 from broker.node import Node
 from logstore.log_config import LogConfig
+from logstore.set_aside import CUT_TAILS, tail_place
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import ClusterTroubles, WrongClock
 from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
@@ -141,3 +143,59 @@ async def test_offsets_expire_only_by_a_clock_that_is_right(tmp_path, monkeypatc
             monkeypatch.setattr(node.clock_check, "deletion_ms", lambda now_ms=deletion_ms: now_ms)
             await node.groups.expire_offsets()
             assert kept == any("g" in shard.groups for shard in node.groups._shards.values())
+
+
+def one_compared_node(tmp_path, monkeypatch):
+    """A cluster of one node, which takes the time of the majority from the test."""
+    monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(clock=MovedClock())))
+    monkeypatch.setattr(ClockCheck, "_is_compared", lambda _: True)
+    return RealCluster(tmp_path, 1)
+
+
+async def append_now(node, topic):
+    batch = bytearray(build_batch([(None, b"x" * 5000, (), node.clock.wall_ms())]))
+    await node.replica(topic.topic_id, 0).append(batch, acks=-1, timeout_ms=30_000)
+
+
+async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock_that_is_right(tmp_path, monkeypatch):
+    async with one_compared_node(tmp_path, monkeypatch) as cluster:
+        topic = await cluster.create(retention_ms="86400000", segment_ms=str(2 * MONTH_MS))
+        (node,) = cluster.running_nodes
+        (directory,) = node._directories._directories
+        node.clock_check.on_answer(answer(node.clock.wall_ms()))
+        tail = tmp_path / directory.path / tail_place(node.clock.wall_ms())
+        tail.mkdir(parents=True)
+        await append_now(node, topic)
+        node.clock.ahead_ms = MONTH_MS
+        await append_now(node, topic)
+        monkeypatch.setattr(directory._flusher, "submit", lambda task: task())  # so that a deletion is seen at once
+        for is_right in (False, True):
+            node.apply_retention()
+            assert is_right != tail.exists()
+            assert is_right == bool(await node._directories.space._shortenable(directory))
+            node.clock_check.on_answer(answer(node.clock.wall_ms()))
+        monkeypatch.undo()
+
+
+async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, monkeypatch):
+    async with one_compared_node(tmp_path, monkeypatch) as cluster:
+        topic = await cluster.create()
+        (node,) = cluster.running_nodes
+        await append_now(node, topic)
+        earliest = tail_place(node.clock.wall_ms() - 1000)
+        node.clock_check.on_answer(answer(node.clock.wall_ms()))
+        node.clock.ahead_ms = -MONTH_MS
+        replica = node.replica(topic.topic_id, 0)
+        replica.resign()
+        folder = replica.truncate_fully_and_start_at(5, keeps_as_tail=True)
+        assert earliest < folder[folder.index(CUT_TAILS) :]
+
+
+@pytest.mark.parametrize(("error_ms", "dated_ms"), [(-MONTH_MS, 0), (-1000, -1000), (MONTH_MS, MONTH_MS)])
+def test_coordinators_date_by_the_majority_only_if_their_clock_is_far_behind(error_ms, dated_ms):
+    """A clock that seems to be ahead may be right: the monotonic clock stands still while a machine is suspended."""
+    clock = Clock()
+    node = SimpleNamespace(clock=clock, clock_check=check_of(clock))
+    node.clock_check.on_answer(answer(NOW_MS))
+    clock.error_ms = error_ms
+    assert NOW_MS + dated_ms == Shard.now(SimpleNamespace(_node=node)).wall_ms

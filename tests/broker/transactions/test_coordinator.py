@@ -4,18 +4,21 @@ import itertools
 import random
 from collections import Counter, deque
 from contextlib import suppress
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.part_settings import TransactionSettings
 from broker.coordination.effects import Now
 from broker.producer import Producer
 from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, EndTransaction, InitProducer
 from broker.transactions.coordinator import LOADED_LIFETIME_MS_MIN, RETRY_MS, TransactionCoordinator
 from broker.transactions.records import read_transaction, transaction_record
+from broker.transactions.shard import TransactionShard
 from broker.transactions.transaction import COMMITTED, ENDING, State, Transaction, TransactionPartition
 from broker.transactions.transitions import LAST_EPOCH
 from wire.codec import DecodeError
@@ -213,6 +216,20 @@ def test_an_idle_id_expires_but_not_by_a_jump_of_the_wall_clock():
     driven.wait(1)
     assert ErrorCode.INVALID_PRODUCER_ID_MAPPING is driven.ask(add(SECOND))
     assert (None, 0) == (driven.durable, len(driven.core.effects.deadlines))
+
+
+@pytest.mark.parametrize("is_clock_right", [True, False])
+def test_a_shard_shortens_the_lifetime_of_a_loaded_id_only_by_a_clock_that_is_right(is_clock_right):
+    """S20."""
+    driven = Driven()
+    driven.now = Now(0, 10 * SETTINGS.id_expiration_ms)
+    driven.core = TransactionCoordinator(SETTINGS, lambda: FIRST)
+    driven.core.load(driven.durable)
+    check = SimpleNamespace(deletion_ms=lambda: driven.now.wall_ms if is_clock_right else NOTHING_IS_OLD_MS)
+    shard = SimpleNamespace(core=driven.core, now=lambda: driven.now, _node=SimpleNamespace(clock_check=check))
+    TransactionShard._on_loaded(shard)
+    driven.wait(SETTINGS.id_expiration_ms - 1)
+    assert is_clock_right == ("w" not in driven.core.transactions)
 
 
 def step(driven, draw):
