@@ -19,12 +19,26 @@ LOOP_WEIGHT_MAX: Final = 1_000
 """The most that the loop checks itself for one request."""
 REST_S: Final = 0.0002
 """How long the thread pauses now and then, to free the interpreter; otherwise it would do so only every 5 ms."""
+WORK_S: Final = 0.0003
+"""How long the thread works between two pauses."""
 BATCH_WEIGHT: Final = 8
 PLAIN_BYTES: Final = 4096
 PACKED_BYTES: Final = 24
 """This many bytes are copied and summed, or decompressed, in the time of one record."""
 
-let_loop_run: Final = partial(time.sleep, REST_S)
+
+class Rests:
+    """The pauses of one check in a thread. They go by the clock, because compiled code is many times as fast."""
+
+    __slots__ = ("_due_s",)
+
+    def __init__(self) -> None:
+        self._due_s = 0.0
+
+    def rest_if_due(self) -> None:
+        if time.perf_counter() >= self._due_s:
+            time.sleep(REST_S)
+            self._due_s = time.perf_counter() + WORK_S
 
 
 def weight_of_batch(batch: Buffer) -> int:
@@ -74,7 +88,8 @@ async def check_readable(buffer: Buffer) -> None:
     if _weight(buffer) <= LOOP_WEIGHT_MAX:
         _check_readable(buffer)
     else:
-        await asyncio.get_running_loop().run_in_executor(None, partial(_check_readable, buffer, rest=let_loop_run))
+        check = partial(_check_readable, buffer, rest=Rests().rest_if_due)
+        await asyncio.get_running_loop().run_in_executor(None, check)
 
 
 def _check_readable(buffer: Buffer, rest: Callable[[], object] = lambda: None) -> None:
@@ -106,5 +121,5 @@ def _weight(buffer: Buffer) -> int:
 def check_in_thread(
     buffer: Buffer, config: LogConfig, *, now_ms: int, reads_all: bool
 ) -> asyncio.Future[CheckedBatches]:
-    check = partial(check_append, buffer, config, now_ms=now_ms, reads_all=reads_all, rest=let_loop_run)
+    check = partial(check_append, buffer, config, now_ms=now_ms, reads_all=reads_all, rest=Rests().rest_if_due)
     return asyncio.get_running_loop().run_in_executor(None, check)

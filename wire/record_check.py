@@ -17,7 +17,7 @@ from wire.record_filter import sent_records
 from wire.records import RECORD_BYTES_MIN, TIMESTAMP_MAX, invalid, read_varint
 
 STRIDE: Final = 500
-"""Records between two calls of `rest`: a third of a millisecond."""
+"""Records between two calls of `rest`: a third of a millisecond if this module is not compiled."""
 HEADERS_CHECKED_MAX: Final = 64
 """Callers estimate the time of a check by its records and bytes, but a hundred compressed bytes can hold a million."""
 

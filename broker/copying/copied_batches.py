@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from broker.batch_checks import is_quick_to_check, let_loop_run
+from broker.batch_checks import Rests, is_quick_to_check
 from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
@@ -76,7 +76,8 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
     if is_quick_to_check(batches):
         checked = check_copied(batches, expected_offset=expected_offset)
     else:
-        checked = await asyncio.to_thread(check_copied, batches, expected_offset=expected_offset, rest=let_loop_run)
+        rest = Rests().rest_if_due
+        checked = await asyncio.to_thread(check_copied, batches, expected_offset=expected_offset, rest=rest)
     return await replica.append_copied(bytearray(batches), checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
 
 

@@ -10,7 +10,6 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from archive.objects import StoredObject, build_object
-from broker.replication.stored_records import CopyEnd, is_same_batch
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
@@ -84,6 +83,9 @@ async def read_next_object(
 
 
 async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool:
+    # `kraft backup` and `kraft restore` import this module for its types, and would load all of `logstore` with it.
+    from broker.replication.stored_records import CopyEnd, is_same_batch  # noqa: PLC0415
+
     batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
     return batch is not None and is_same_batch(batch, CopyEnd(end_offset, *last))
 
