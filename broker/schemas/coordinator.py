@@ -155,12 +155,14 @@ class RegistryCoordinator:
 
     async def register(self, call: calls.RegisterSchema) -> Registered:
         registry, subject = self._registry, call.subject
+        schema = None
         if registry.has_subject(subject):  # producers repeat their schema at each start, and need not wait for a turn
             schema = await self._analyse_given(call.source)
             if (known := await self._repeated(call, schema)) is not None:
                 return known
         async with self._changing():
-            schema = await self._analyse_given(call.source)
+            if schema is None or call.source.references:  # what they name may have changed while this one waited
+                schema = await self._analyse_given(call.source)
             if (known := await self._repeated(call, schema)) is not None:
                 return known
             if call.schema_id is not None:

@@ -77,7 +77,8 @@ class VersionSearch:
                 return version
         if not (candidates := self._candidates(subject, schema.source, deleted=deleted)):
             return None
-        await self._normalise_all([stored for _, stored in candidates])
+        digests = self._normal_digests
+        await self._normalise_all([stored for _, stored in candidates if stored.fingerprint not in digests])
         digest = await self._normal_digest(schema.source, schema.fingerprint)
         sent = SchemaMetadata() if has_empty_metadata else schema.source.metadata
         # The subject may have changed while the worker ran, so its versions are listed again.
