@@ -27,6 +27,8 @@ sys.path.insert(0, str(PROJECT / "scripts/bundle"))
 from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, VARIABLE, digest, python_version  # noqa: E402 - see above
 
 LIBRARY: Final = "kraft_compiled"
+ENTRIES: Final = "entries_of_{package}"
+"""The small library through which Python imports the compiled modules of one package."""
 PACKAGES: Final = ("api", "archive", "broker", "kraft", "logstore", "metadata", "schemas", "wire")
 MODULES: Final = (
     "api.http.reads.batch_records",
@@ -86,10 +88,11 @@ MODULES: Final = (
     "wire.connection",
     "wire.frames",
     "wire.record_batch",
+    "wire.record_check",
     "wire.record_prefixes",
     "wire.records",
 )
-"""What a produce, a fetch and a follower's round run through. Each further module makes the build slower."""
+"""What a produce, a fetch, a restore and a follower's round run through. Each further module makes the build slower."""
 
 
 def requirements() -> list[str]:
@@ -120,7 +123,7 @@ def compile_modules(folder: Path) -> str:
         made = Path(workshop, "made")
         made.mkdir()
         reason = obstacle() or _compile_in(Path(workshop), made)
-        found = {"obstacle": reason} if reason else _list_of(made, Path(workshop))
+        found = {"obstacle": reason} if reason else _list_of(Path(workshop))
         (made / LIST_FILE).write_text(json.dumps(found, indent=1) + "\n", encoding="utf-8")
         shutil.rmtree(folder, ignore_errors=True)
         made.rename(folder)  # a node that starts meanwhile finds no half of it
@@ -170,28 +173,51 @@ def compile_here(folder: Path) -> None:
 
     options = ["--ignore-missing-imports", "--explicit-package-bases", "--cache-dir", os.devnull]
     files = [f"{module.replace('.', '/')}.py" for module in MODULES]
-    extensions = mypycify([*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY)
+    library, *entries = mypycify(
+        [*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY
+    )
     setup(
         name=LIBRARY,
-        ext_modules=extensions,
+        ext_modules=[library, *_joined_entries(entries)],
         cmdclass={"build_ext": BuildOnAllCores},
         script_args=["--quiet", "build_ext", "--build-lib", str(folder), "--build-temp", "objects"],
     )
 
 
+def _joined_entries(entries: Sequence[Any]) -> Iterator[Any]:
+    """Join the libraries that mypyc makes for the import of each module into one for each package.
+
+    Each has a single function, but takes 20 KiB in a node. Python finds that function by the last part of the module's
+    name, so two compiled modules of a package must not share that part: the C compiler would refuse them.
+    """
+    from setuptools import Extension  # noqa: PLC0415 - as in `compile_here`
+
+    for package in PACKAGES:
+        if own := [entry for entry in entries if entry.name.startswith(f"{package}.")]:
+            name = ENTRIES.format(package=package)
+            # Each source also defines `PyInit___init__`, which only Windows needs. So it gets a name of its own.
+            parts = (
+                f"#undef PyInit___init__\n#define PyInit___init__ unused_{number}\n{Path(entry.sources[0]).read_text()}"
+                for number, entry in enumerate(own)
+            )
+            Path(f"{name}.c").write_text("\n".join(parts), encoding="utf-8")
+            yield Extension(name, [f"{name}.c"], extra_compile_args=own[0].extra_compile_args)
+
+
 # -- the list ---------------------------------------------------------------------------------------------------------
 
 
-def _list_of(made: Path, root: Path) -> dict[str, object]:
+def _list_of(root: Path) -> dict[str, object]:
     """`root` has the sources that were compiled; those of the project may have changed since."""
     suffix = sysconfig.get_config_var("EXT_SUFFIX")
-    files = sorted(str(file.relative_to(made)) for file in made.rglob(f"*{suffix}"))
+    library = f"{LIBRARY}__mypyc"
+    files = {library: library} | {module: ENTRIES.format(package=module.partition(".")[0]) for module in MODULES}
     sources = sorted(_sources(root))
     return {
         "python": python_version(),
         "digest": digest(str(root), sources),
-        "library": f"{LIBRARY}__mypyc",
-        "modules": {file.removesuffix(suffix).replace("/", "."): file for file in files},
+        "library": library,
+        "modules": {module: file + suffix for module, file in files.items()},
         "sources": sources,
     }
 

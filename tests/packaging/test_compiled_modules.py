@@ -121,3 +121,9 @@ def test_a_compiled_class_shares_no_memory_with_the_fields_of_its_bases(module):
                 if base.__module__ not in MODULES:
                     built_in = next(one for one in base.__mro__ if not one.__flags__ & HEAP_TYPE)
                     assert built_in.__basicsize__ == base.__basicsize__, f"{base} needs `__slots__ = ()`, for {cls}"
+
+
+def test_the_compiled_modules_of_a_package_end_in_different_names():
+    """They are imported through one library, which has a function for each of these names."""
+    names = [(module.partition(".")[0], module.rpartition(".")[2]) for module in MODULES]
+    assert [] == [name for name in names if names.count(name) > 1]
