@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import os
 import subprocess
 import sys
 import threading
@@ -46,6 +47,8 @@ run_node(sys.argv[2:])
 """
 UNUSED = (
     *("cramjam", "frozenlist._frozenlist", "cryptography", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
+    *("bz2", "lzma", "ctypes", "importlib.metadata", "html", "idna", "urllib.request"),
+    *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
     *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
     *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
@@ -54,7 +57,7 @@ UNUSED = (
     *("broker.remote.service", "archive.store", "archive.opening", "cli.*"),
 )
 OWN_PACKAGES = {"api", "archive", "broker", "kraft", "logstore", "metadata", "schemas", "wire"}
-SOURCE_BYTES_MAX = 3_700_000
+SOURCE_BYTES_MAX = 3_650_000
 """Of Kraft's own modules in an idle node. A megabyte of source takes about 6 MiB of memory."""
 
 
@@ -78,6 +81,24 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     )
     paths = [PROJECT / f"{name.replace('.', '/')}.py" for name in modules if name.split(".")[0] in OWN_PACKAGES]
     assert SOURCE_BYTES_MAX / 2 < sum(path.stat().st_size for path in paths if path.exists()) < SOURCE_BYTES_MAX
+
+
+def test_aiohttp_gets_the_modules_that_were_left_out_when_it_needs_them():
+    code = (
+        "from api.http_imports import import_http_api; import_http_api();"
+        "from aiohttp import helpers, web_urldispatcher; import yarl;"
+        "print(yarl.URL('http://b\\xfccher.example').raw_host, web_urldispatcher.html_escape('<'),"
+        "helpers.getproxies()['http'], web_urldispatcher.html.unescape('&gt;'))"
+    )
+    environment = os.environ | {"http_proxy": "http://127.0.0.1:1"}
+    printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, env=environment, text=True, timeout=60)
+    assert ["xn--bcher-kva.example", "&lt;", "http://127.0.0.1:1", ">"] == printed.split()
+
+
+def test_a_backup_does_not_import_the_code_of_logs():
+    code = "import sys, cli.copying.partition_backup, cli.copying.partition_routes; print(*sys.modules)"
+    printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, text=True, timeout=60)
+    assert "logstore.partition_log" not in printed.split()
 
 
 def test_each_handler_that_is_imported_late_exists():

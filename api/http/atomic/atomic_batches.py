@@ -13,11 +13,9 @@ from aiohttp import web
 from api.http.access.rights import client_rights
 from api.http.atomic.atomic_write import AtomicWrite
 from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, SchemaAtomicBatch, parse_batch
-from api.http.atomic.offsets import CommitConsumed, commit_consumed
 from api.http.atomic.plan import has_long_keys
 from api.http.atomic.receipts import successes_of
-from api.http.atomic.transactional_ids import TransactionalIds
-from api.http.consumers.instances import Instances
+from api.http.atomic.transactional_ids import TRANSACTIONAL_IDS
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import RECORD_ERRORS, RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
 from api.http.protocol.replies import json_reply
@@ -31,10 +29,6 @@ from broker.appends.in_transaction import wait_until_stable
 from broker.appends.retries import Retries
 from broker.appends.transaction_calls import (
     STABLE_WAIT_MS,
-    AppendInTransaction,
-    AwaitStable,
-    append_in_transaction,
-    await_stable,
 )
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
@@ -43,21 +37,11 @@ from broker.transactions.transaction import TransactionPartition
 from metadata.access.acls import ResourceType
 from wire.errors import RefusedError
 
-TRANSACTIONAL_IDS: Final = web.AppKey("transactional_ids", TransactionalIds)
-
 _LATE: Final = {
     Outcome.NOT_WRITTEN: "this request could not commit the batch ({}): send it again",
     Outcome.UNKNOWN: "the batch may or may not be committed ({}): a repeat is safe if it has writer or offsets",
     Outcome.WRITTEN: "the batch is committed, but some partitions do not show it yet ({})",
 }
-
-
-def serve_calls(context: Context, instances: Instances) -> None:
-    """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
-    serve = context.node.calls.incoming.serve
-    serve(AppendInTransaction, partial(append_in_transaction, context.node, context.in_flight))
-    serve(AwaitStable, partial(await_stable, context.node))
-    serve(CommitConsumed, partial(commit_consumed, context, instances))
 
 
 @produce_route

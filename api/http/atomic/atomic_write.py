@@ -12,7 +12,8 @@ from typing import Final
 import msgspec
 
 from api.http.atomic.bodies import AtomicBatch
-from api.http.atomic.offsets import CommitConsumed, send_offsets
+from api.http.atomic.calls import CommitConsumed
+from api.http.atomic.offsets import send_offsets
 from api.http.atomic.plan import Plan, find_topics, make_plan
 from api.http.atomic.receipts import Receipt, find_repeat, identity_of
 from api.http.atomic.transactional_ids import TransactionalId, TransactionalIds

@@ -3,14 +3,14 @@
 from typing import Annotated, Final
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType, field
+from msgspec import UNSET, Meta, Struct, UnsetType
 
+from api.http.atomic.calls import ConsumedOffsets, ConsumedRange
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import BATCH, ApiError, SchemaDataError, bad_request
-from api.http.protocol.fields import OffsetField, PartitionField
+from api.http.protocol.fields import OffsetField
 from api.http.protocol.query import Query
-from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
 from api.http.writes.records_v3 import (
     STORED,
     EntryId,
@@ -22,11 +22,7 @@ from api.http.writes.records_v3 import (
 from api.http.writes.request_writes import TIMEOUT_MS_MAX
 from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS
 
-PARTITIONS_MAX: Final = 1_000
-"""The limit is low because each record of the coordinator's log names all partitions of its transaction."""
-
 WriterName = Annotated[str, Meta(min_length=1, max_length=249)]
-GroupName = Annotated[str, Meta(min_length=1, max_length=GROUP_ID_LENGTH_MAX)]
 
 
 class AtomicQuery(Query):
@@ -34,25 +30,6 @@ class AtomicQuery(Query):
     """How long the node tries, in ms."""
     transaction_timeout: Annotated[int, Meta(ge=100, le=TIMEOUT_MS_MAX)] = TRANSACTION_TIMEOUT_MS
     """After so many ms an attempt is aborted, also if the node has died. Readers of its partitions wait meanwhile."""
-
-
-class ConsumedRange(Struct, forbid_unknown_fields=True, frozen=True):
-    """What the client has read of a partition."""
-
-    topic_name: str
-    partition_id: PartitionField
-    start: OffsetField = field(name="from")
-    """The offset of the first record, or the group's committed offset."""
-    end: OffsetField = field(name="to")
-    """The offset to commit: the next one to read."""
-
-
-class ConsumedOffsets(Struct, forbid_unknown_fields=True, frozen=True):
-    """Offsets of a consumer instance, which are committed together with the records."""
-
-    consumer_group_id: GroupName
-    instance_id: str
-    partitions: Annotated[list[ConsumedRange], Meta(min_length=1, max_length=PARTITIONS_MAX)]
 
 
 class AtomicBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):

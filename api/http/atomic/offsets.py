@@ -7,11 +7,9 @@ batches for the same record one is refused. Without a committed offset the insta
 
 import asyncio
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Final
 
-from msgspec import Struct
-
-from api.http.atomic.bodies import ConsumedOffsets, ConsumedRange
+from api.http.atomic.calls import CommitConsumed, ConsumedRange, OffsetsRefusal
 from api.http.consumers.consumer_instance import AT_ONCE, OUT_OF_RANGE, ConsumerInstance
 from api.http.consumers.instances import Instances
 from api.http.protocol.errors import DAMAGED, ApiError, bad_request, topic_not_found
@@ -23,11 +21,9 @@ from api.http.routing.context import Context
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal
 from broker.appends.retries import Retries
-from broker.calls.messages import BrokerCall
 from broker.groups.group import GroupState
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.node import Node
-from broker.producer import Producer
 from broker.transactions.calls import REPLICAS_WAIT_MS
 from broker.transactions.host import RETRIABLE
 from metadata.access.access_state import AccessControl
@@ -44,24 +40,6 @@ _RETRIABLE: Final = RETRIABLE | {
 }
 
 _Committed = dict[TopicPartition, int | None]
-
-
-class OffsetsRefusal(Struct, frozen=True):
-    """An `ApiError` for the client."""
-
-    status: int
-    error_code: int
-    message: str
-    details: dict[str, Any]
-
-
-class CommitConsumed(BrokerCall[OffsetsRefusal | None], frozen=True):
-    """Answered when the offsets are pending in the group's log."""
-
-    transactional_id: str
-    producer: Producer
-    principal: str
-    offsets: ConsumedOffsets
 
 
 async def send_offsets(node: Node, call: CommitConsumed, retries: Retries) -> None:

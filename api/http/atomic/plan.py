@@ -8,7 +8,8 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from api.http.atomic.bodies import PARTITIONS_MAX, AtomicEntry
+from api.http.atomic.bodies import AtomicEntry
+from api.http.atomic.calls import PARTITIONS_MAX
 from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal, topic_not_found
 from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import Context, now_ms

@@ -10,6 +10,8 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
+from aiohttp import web
+
 from api.http.routing.context import Context
 from broker.appends.retries import Retries
 from broker.calls.messages import Answer, BrokerCall
@@ -144,3 +146,6 @@ class TransactionalIds:
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return self._tasks.start(work, "abort atomic batch")
+
+
+TRANSACTIONAL_IDS: Final = web.AppKey("transactional_ids", TransactionalIds)

@@ -16,14 +16,13 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from api.http.access.rights import client_rights
-from api.http.consumers.consumer_instance import ConsumerInstance
 from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.protocol.group_errors import INSTANCE_EXISTS, instance_not_found
-from broker.groups.membership import Identity
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from api.http.consumers.consumer_instance import ConsumerInstance
     from api.http.consumers.instance_settings import InstanceSettings
     from api.http.routing.context import Context
 
@@ -40,6 +39,9 @@ class Instances:
         self._sweeping: asyncio.Task[None] | None = None
 
     def make(self, group_id: str, settings: InstanceSettings, client_host: str) -> ConsumerInstance:
+        from api.http.consumers.consumer_instance import ConsumerInstance  # noqa: PLC0415 - most nodes never have one
+        from broker.groups.membership import Identity  # noqa: PLC0415 - as above
+
         instance_id = settings.name or f"rest-consumer-{uuid.uuid4()}"
         there = self._by_name.get((group_id, instance_id))
         if there is not None and not there.is_lost:
