@@ -84,7 +84,7 @@ async def read_next_object(
 
 async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool:
     # `kraft backup` and `kraft restore` import this module for its types, and would load all of `logstore` with it.
-    from broker.replication.stored_records import CopyEnd, is_same_batch  # noqa: PLC0415
+    from broker.replication.stored_records import CopyEnd, is_same_batch  # noqa: PLC0415 - see above
 
     batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
     return batch is not None and is_same_batch(batch, CopyEnd(end_offset, *last))
