@@ -240,6 +240,8 @@ class SimulatedCluster:
     def heal(self) -> None:
         """Start all nodes, reconnect all links, and repair clocks and disks."""
         self.network.slowness = 0.0
+        self.network.refused.clear()
+        self.metadata.rejected.clear()
         for source, target in sorted(self.network.blocked):
             self.network.unblock(source, target)
         for node_id in self.node_ids:

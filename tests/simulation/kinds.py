@@ -9,6 +9,7 @@ from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.faults import MachineFaults
+from tests.simulation.flapping_links import FlappingLinks
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
 from tests.simulation.mirrors.course import MirrorCourse
 from tests.simulation.nemesis import Nemesis
@@ -28,6 +29,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
+FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
 OPERATOR: Final = "operator"
@@ -52,6 +54,7 @@ KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
     CLOCKS: Kind(ReplicationCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
+    FLAPPING: Kind(ReplicationCourse, FlappingLinks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),
     ONE_FAILURE: Kind(OneFailureCourse, OneFailure, ((3, 3), (3, 3), (4, 3))),

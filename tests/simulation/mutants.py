@@ -18,9 +18,11 @@ from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
+from broker.leader_confirmations import LeaderConfirmations
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Fetched, Replica
+from kraft.peers.deaths import Deaths
 from logstore.files.checkpoints import RecoveryPoint
 from logstore.files.disk import Disk
 from logstore.log.log_reader import ReadRequest
@@ -34,7 +36,7 @@ from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS, OPERATOR, SLOW_DISKS
+from tests.simulation.kinds import CLOCKS, FLAPPING, OPERATOR, SLOW_DISKS
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.watch import TOPIC
@@ -433,4 +435,16 @@ def readers_miss_records() -> Iterator[None]:
         return fetch_now(replica, ahead if ahead < replica.log.high_watermark else offset, **by)
 
     with patch.object(Replica, "fetch_now", skip):
+        yield
+
+
+@mutant("a leader takes its session for a lease, although it can be fenced early", "S23", kind=FLAPPING)
+def the_session_is_a_lease() -> Iterator[None]:
+    with patch.object(LeaderConfirmations, "confirm", lambda *_: None):
+        yield
+
+
+@mutant("a sign of death is believed again after it has lied", "L3", kind=FLAPPING)
+def lies_are_forgotten() -> Iterator[None]:
+    with patch.object(Deaths, "doubt", lambda *_: None):
         yield

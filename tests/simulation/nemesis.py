@@ -16,6 +16,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from metadata.requests import DeleteTopicRequest, PartitionReassignment, ReassignPartitionsRequest
+from tests.simulation import refusals
 from tests.simulation.machine import Countdown
 from tests.simulation.watch import TOPIC, Key
 from wire.identifiers import uuid_to_text
@@ -51,9 +52,14 @@ SELDOM = {"syncs": 0.01}
 DIRECTED = (0.0, 0.05, 0.2)
 STRIKE_S = (0.0, 0.0, 0.0005, 0.005, 0.05)
 """The delay between a point and its fault."""
+REJECTING_SHARE = 0.6
+"""The share of runs that have links which reject, on top of their other faults."""
+REJECTS_S = (0.05, 0.4, 0.9, 0.9, 2.5)
 
 
 class Nemesis:
+    rejecting_share = REJECTING_SHARE
+
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
         self.cluster = cluster
         self.rng = Random(f"{cluster.seed} nemesis")
@@ -69,6 +75,9 @@ class Nemesis:
         self._shares = SELDOM
         self._points: Counter[str] = Counter()
         self._number = 0
+        self._rejections = Random(f"{cluster.seed} rejections")
+        self._rejections_count = 0
+        self.stubborn_client = refusals.StubbornClient(cluster)
         self._faults: dict[str, Callable[[], str | None]] = {
             "kill": self._kill,
             "kill leader": self._kill_leader,
@@ -102,6 +111,8 @@ class Nemesis:
     def begin(self) -> None:
         self.is_over = False
         self._later(self._times.uniform(0.2, 1.0), self._strike)
+        if self._rejections.random() < self.rejecting_share:
+            self._later(self._rejections.uniform(0.2, 2.5), self._strike_with_rejection)
 
     def stop(self) -> None:
         self.is_over = True
@@ -289,6 +300,19 @@ class Nemesis:
                 self._block(node_id, other, for_s)
                 self._block(other, node_id, for_s)
         return f"node {node_id} for {for_s} s"
+
+    def _strike_with_rejection(self) -> None:
+        self._rejections_count += 1
+        links, for_s = refusals.draw_links(self.cluster, self._rejections), self._rejections.choice(REJECTS_S)
+        self._commit(f"rejects-{self._rejections_count}", "rejecting link", lambda: self._reject(links, for_s))
+        self._later(for_s + self._rejections.uniform(0.5, 4.0), self._strike_with_rejection)
+
+    def _reject(self, links: list[refusals.Link], for_s: float) -> str:
+        """A firewall rejects connections, so that living nodes seem dead."""
+        refusals.reject(self.cluster, links)
+        self.stubborn_client.begin()
+        self._later(for_s, lambda: refusals.accept(self.cluster, links))
+        return f"{links} for {for_s} s"
 
     def _slow_network(self) -> str:
         self.cluster.network.slowness = self.rng.choice([0.0, 0.01, 0.05])

@@ -7,6 +7,7 @@ restarted machine. Listeners are identified by port, machines by small numbers.
 
 import asyncio
 import contextlib
+import errno
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -90,7 +91,7 @@ class Network:
             await asyncio.sleep(self.delay_s())
             listener = self._listeners.get(port)
             if listener is None or (os_process.address, listener.os_process.address) in self.refused:
-                raise ConnectionRefusedError(f"no listener on port {port}")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, f"no listener on port {port}")
             if self._is_open_both_ways(os_process.address, listener.os_process.address):
                 break
             await asyncio.sleep(retransmit_s)

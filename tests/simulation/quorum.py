@@ -73,8 +73,8 @@ class MetadataLog:
         self.killed: set[int] = set()
         """The nodes whose process has ended while their machine runs, so that their port refuses connections."""
         self.rejected: set[tuple[int, int]] = set()
-        """The links (source, target) on which a probe is refused although the target may live. While such a link is
-        blocked too, the source sees a false sign of death."""
+        """The links (source, target) on which the target's port refuses although it may live. The two nodes have no
+        link then, and the source sees a false sign of death."""
         self._leaderless_s = 0.0
         loop.call_later(LOOK_S, self._look)
 
@@ -157,7 +157,10 @@ class MetadataLog:
         node = self.nodes.get(other)
         if node is None or not node.os_process.is_alive or (node.os_process.is_stopped and one != other):
             return False
-        return self.network.is_open(one, other) and self.network.is_open(other, one)
+        return self.network.is_open(one, other) and self.network.is_open(other, one) and not self.rejects(one, other)
+
+    def rejects(self, node_id: int, other_id: int) -> bool:
+        return (node_id, other_id) in self.rejected or (other_id, node_id) in self.rejected
 
     def _announce_leader(self) -> None:
         leader_id = self.leader_id
@@ -467,7 +470,7 @@ class SimulatedQuorum:
 
         def deliver() -> None:
             peer = log.nodes.get(node_id)
-            if peer is None:
+            if peer is None or log.rejects(self.node_id, node_id):
                 answer(None, PeerUnavailable(f"no connection to node {node_id}"))
             elif log.network.is_open(self.node_id, node_id):
                 log.loop.call_soon(peer.serve, self.node_id, payload, answer, context=peer.os_process.context)

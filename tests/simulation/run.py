@@ -126,6 +126,7 @@ def run(seed: int, *, without: frozenset[str] = frozenset(), kind: str = REPLICA
                 ran.found = Finding.of(found)
         ran.events = cluster.loop.callbacks_run
         ran.outcomes = course.outcomes()
+        ran.outcomes["answers of replaced leaders"] += nemesis.stubborn_client.questions_count
         ran.transactions = course.transactions
         ran.standstills_s = course.standstills_s
         ran.acknowledged = ran.outcomes["ok"]

@@ -21,6 +21,7 @@ from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
     EVERYTHING,
+    FLAPPING,
     GROUPS,
     MIRRORS,
     ONE_FAILURE,
@@ -57,6 +58,7 @@ QUICKLY_FOUND = (
     "acknowledged_on_local_append", "min_in_sync_ignored_at_the_watermark", "a_restarted_leader_keeps_its_epoch",
     "timers_by_the_wall_clock", "encrypted_answers_are_not_counted", "overtaken_call_accepted",
     "a_successor_does_not_fence", "pending_offsets_visible", "partitions_move_unconfirmed",
+    "a_coordinator_trusts_its_session",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
     "jobs_of_open_transactions", "former_locks_count", "locked_jobs_lost_after_failover",
@@ -75,7 +77,7 @@ FOUND_IN_SECONDS = (
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
     "old_epochs_commit_anything", "sessions_forgotten_after_failover",
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
-    "a_second_quorum_serves_on",
+    "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 76,
@@ -90,6 +92,7 @@ FIRST_SEEDS = {
     "the_store_is_compared_by_epochs": 22,
     "older_metadata_forgets_the_store": 31,
     "a_second_quorum_serves_on": 1,
+    "a_coordinator_trusts_its_session": 2,
 }
 """Where the hunts begin that would otherwise run many seeds before one finds the bug."""
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
@@ -156,6 +159,14 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
 @pytest.mark.parametrize("seed", range(12))
 def test_slow_disks_are_left_out_and_lose_nothing_when_other_faults_come(seed: int) -> None:
     assert checked(seed, SLOW_DISKS).faults["lasting slow disk"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [pytest.param(range(1), marks=pytest.mark.ci), range(1, 8)], ids=str)
+def test_links_that_reject_again_and_again_move_a_leadership_once(seeds: range) -> None:
+    drawn = sum((ran.outcomes + ran.faults for ran in (checked(seed, FLAPPING) for seed in seeds)), Counter[str]())
+    assert drawn["rejecting link"] >= 10 * len(seeds)
+    assert drawn["answers of replaced leaders"]
 
 
 @pytest.mark.timeout(300)

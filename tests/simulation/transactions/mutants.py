@@ -7,6 +7,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from broker.calls.incoming import IncomingCalls
+from broker.coordination.shard import Shard
 from broker.groups.host import GroupHost
 from broker.groups.offset_store import OffsetStore
 from broker.groups.shard import GroupShard
@@ -181,4 +182,13 @@ def a_moved_coordinator_answers() -> Iterator[None]:
         patch.object(GroupShard, "must_confirm", lambda shard, **_: shard.replica.may_be_replaced),
         patch.object(GroupShard, "when_confirmed", lambda _, code: code),
     ):
+        yield
+
+
+@mutant("a coordinator takes its session for a lease, although it can be fenced early", "S23", kind=TRANSACTIONS)
+def a_coordinator_trusts_its_session() -> Iterator[None]:
+    async def confirm(_: Shard[Any]) -> None:
+        """Confirm nothing."""
+
+    with patch.object(Shard, "confirm", confirm):
         yield
