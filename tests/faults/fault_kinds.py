@@ -171,6 +171,21 @@ def partition(strike: Strike) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def reject(strike: Strike) -> Iterator[None]:
+    """The victim's links refuse connections, in one direction or in both, so that a living node seems dead."""
+    victim = strike.victim.node_id
+    towards = {(node.node_id, victim) for node in strike.others}
+    back = {(victim, source) for source, _ in towards}
+    rejected = strike.chance.choice((towards | back, towards | back, towards, back))
+    strike.counts["asymmetric" if len(rejected) == len(towards) else "symmetric"] += 1
+    strike.field.network.reject(rejected)
+    try:
+        yield
+    finally:
+        strike.field.network.heal()
+
+
+@contextlib.contextmanager
 def packet_loss(strike: Strike) -> Iterator[None]:
     """Lose 2, 10 or 30% of the packets between nodes, which are sent again."""
     strike.field.network.lose(strike.chance.choice((0.02, 0.1, 0.3)))
@@ -451,6 +466,7 @@ KINDS: dict[str, Kind] = {
     "kill-all": kill_all,
     "pause": pause,
     "partition": partition,
+    "reject": reject,
     "loss": packet_loss,
     "slow-network": slow_network,
     "disk-full": disk_full,

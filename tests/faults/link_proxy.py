@@ -1,4 +1,4 @@
-"""A proxy between the nodes, with a listener for each address that a node advertises; it delays, cuts and resets links.
+"""A proxy between the nodes, with a listener for each address that a node advertises; it makes the faults of links.
 
 It finds the node that opened a connection by the owner of the socket (/proc), so faults have a direction. A cut
 direction holds its bytes: they arrive late, or never if the connection ends. Lost packets appear as delays, as in TCP.
@@ -13,6 +13,7 @@ import os
 import random
 import socket
 import sys
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -29,6 +30,7 @@ class Weather:
     """The faults of all links between nodes, and the directions that are cut."""
 
     cut: set[tuple[int, int]] = field(default_factory=set)
+    rejected: set[tuple[int, int]] = field(default_factory=set)
     loss: float = 0.0
     delay_s: float = 0.0
     bytes_per_s: float = 0.0
@@ -43,15 +45,15 @@ class LinkProxy:
         self._chance = chance
         self._process_of: dict[int, int] = {}
         self._connections: dict[asyncio.Task[None], tuple[int, int]] = {}
+        self._listeners: dict[int, tuple[asyncio.Server, int, int]] = {}
+        """By port: the server, and the node and the port behind it."""
+        self._holders: dict[int, socket.socket] = {}
 
     async def obey(self, order: dict) -> object:
         """Carry out one order: listen, nodes, weather or reset."""
         match order:
             case {"listen": node_id, "to": port}:
-                server = await asyncio.start_server(
-                    lambda reader, writer: self._accepted(reader, writer, node_id, port), "127.0.0.1", 0
-                )
-                return server.sockets[0].getsockname()[1]
+                return await self._listen(0, node_id, port)
             case {"nodes": processes}:
                 self._process_of = {int(node_id): pid for node_id, pid in processes.items()}
             case {"weather": now}:
@@ -59,6 +61,8 @@ class LinkProxy:
                 weather.cut = {(source, target) for source, target in now.get("cut", ())}
                 weather.loss, weather.delay_s = now.get("loss", 0.0), now.get("delay_s", 0.0)
                 weather.bytes_per_s = now.get("bytes_per_s", 0.0)
+                weather.rejected = {(source, target) for source, target in now.get("rejected", ())}
+                await self._close_only(now.get("closed", ()))
                 weather.changed.set()
                 weather.changed = asyncio.Event()
             case {"reset": pairs}:
@@ -68,12 +72,36 @@ class LinkProxy:
                         task.cancel()
         return None
 
+    async def _listen(self, own_port: int, node_id: int, port: int) -> int:
+        server = await asyncio.start_server(
+            lambda reader, writer: self._accepted(reader, writer, node_id, port), "127.0.0.1", own_port
+        )
+        own_port = server.sockets[0].getsockname()[1]
+        self._listeners[own_port] = server, node_id, port
+        return own_port
+
+    async def _close_only(self, closed_ports: Collection[int]) -> None:
+        """Let these ports refuse connections, and all others accept them."""
+        for own_port, (server, node_id, port) in list(self._listeners.items()):
+            if own_port in closed_ports and server.is_serving():
+                server.close()
+                # A socket that is bound and does not listen refuses connections, and keeps the port from other users.
+                holder = self._holders[own_port] = socket.socket()
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                holder.bind(("127.0.0.1", own_port))
+            elif own_port not in closed_ports and not server.is_serving():
+                await self._listen(own_port, node_id, port)
+                self._holders.pop(own_port).close()
+
     # --- one connection -----------------------------------------------------------------------------------------------
 
     async def _accepted(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: int, port: int
     ) -> None:
         source = self._owner(writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
+        if (source, target) in self._weather.rejected:
+            abort(writer)
+            return
         task = asyncio.current_task()
         assert task is not None
         self._connections[task] = (source, target)

@@ -32,9 +32,12 @@ class Links:
             start_new_session=True,  # an interrupt is for the test, which ends this by closing its input
         )
         self._weather: dict[str, Any] = {}
+        self._peer_ports: dict[int, int] = {}
+        """The proxy's port in front of each node's peer listener."""
         voters = []
         for node in cluster.nodes.values():
             peer = self._laid_before(node, "peer.listeners")
+            self._peer_ports[node.node_id] = int(peer.rsplit(":", 1)[1])
             put_settings(node, {"advertised.peer.listeners": peer})
             voters.append(f"{node.node_id}@{peer}")
         for node in cluster.nodes.values():
@@ -51,6 +54,16 @@ class Links:
 
     def cut(self, directions: Iterable[Direction]) -> None:
         self._set(cut=sorted(directions))
+
+    def reject(self, directions: Iterable[Direction]) -> None:
+        """A port can't refuse one caller only. So a peer port refuses if all other nodes are rejected by its node, and
+        any other connection in these directions is reset at once.
+        """
+        rejected, ports = sorted(directions), self._peer_ports
+        targets = [target for _, target in rejected]
+        closed = [port for node_id, port in ports.items() if targets.count(node_id) == len(ports) - 1]
+        self._set(rejected=rejected, closed=closed)
+        self.reset(rejected)
 
     def lose(self, share: float) -> None:
         self._set(loss=share)

@@ -179,6 +179,10 @@ class Namespaces:
     def cut(self, directions: Iterable[Direction]) -> None:
         self._impose(replace(self._weather, cut=frozenset(directions)))
 
+    def reject(self, directions: Iterable[Direction]) -> None:
+        self._impose(replace(self._weather, rejected=frozenset(directions)))
+        self.reset(self._weather.rejected)
+
     def lose(self, share: float) -> None:
         self._impose(replace(self._weather, loss=share))
 
@@ -288,7 +292,7 @@ def _try_each_fault() -> None:
     try:
         with contextlib.closing(Place(1)) as place:
             addresses = {1: place.address, 2: f"{SUBNET}.2"}
-            place.impose(Weather(frozenset({(2, 1)}), loss=0.5, delay_s=0.1), addresses)
+            place.impose(Weather(frozenset({(2, 1)}), loss=0.5, delay_s=0.1, rejected=frozenset({(2, 1)})), addresses)
             place.impose(Weather(), addresses)
             _try_to_end_a_connection()
     finally:

@@ -24,6 +24,9 @@ class Network(Protocol):
     def cut(self, directions: Iterable[Direction]) -> None:
         """Stop all data in these directions."""
 
+    def reject(self, directions: Iterable[Direction]) -> None:
+        """End the connections that were opened in these directions, and refuse new ones, as if the target were dead."""
+
     def lose(self, share: float) -> None:
         """Lose this share of packets, which are sent again."""
 

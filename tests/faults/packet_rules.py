@@ -23,13 +23,18 @@ class Weather:
     loss: float = 0.0
     delay_s: float = 0.0
     bytes_per_s: float = 0.0
+    rejected: frozenset[tuple[int, int]] = frozenset()
+    """The directions in which new connections are refused."""
 
 
 def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) -> str:
-    """The nftables script with the packets that this node drops; it replaces the last one atomically."""
+    """The nftables script with the packets that this node drops or rejects; it replaces the last one atomically."""
     rules = []
     if silent := sorted(addresses[source] for source, target in weather.cut if target == node_id):
         rules.append(f'iifname "{PEERS}" ip saddr {{ {", ".join(silent)} }} drop')
+    if refused := sorted(addresses[source] for source, target in weather.rejected if target == node_id):
+        opening = f'iifname "{PEERS}" ip saddr {{ {", ".join(refused)} }} tcp flags & (syn | ack) == syn'
+        rules.append(f"{opening} reject with tcp reset")
     if weather.loss:
         lost = max(1, round(weather.loss * LOSS_STEPS))
         rules.append(f'iifname "{PEERS}" meta l4proto {{ tcp, udp }} numgen random mod {LOSS_STEPS} <= {lost - 1} drop')

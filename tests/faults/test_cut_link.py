@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import confluent_kafka
 import pytest
@@ -23,8 +24,8 @@ WRITTEN_S = 15.0
 class Cut:
     """Three nodes, the controller among them, and a topic that all of them hold."""
 
-    def __init__(self, directory: Path, network: contextlib.ExitStack) -> None:
-        self.cluster = Cluster(directory, 3, ["broker.session.timeout.ms=3000"])
+    def __init__(self, directory: Path, network: contextlib.ExitStack, *, session_ms: int = 3_000) -> None:
+        self.cluster = Cluster(directory, 3, [f"broker.session.timeout.ms={session_ms}"])
         network.callback(self.cluster.close)
         for node in self.cluster.nodes.values():
             node.kill()
@@ -125,6 +126,40 @@ def test_a_link_that_is_back_is_used_at_once(cut: Cut) -> None:
     began_s = time.monotonic()
     cut.cluster.wait_well("orders", PARTITIONS)
     assert time.monotonic() - began_s < WRITTEN_S
+
+
+def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for_dead(tmp_path: Path) -> None:
+    """The session is so long that only the false sign of death can replace the leader, which does not learn of it."""
+    with contextlib.ExitStack() as stack:
+        cut = Cut(tmp_path / "cluster", stack, session_ms=120_000)
+        leader, follower = cut.others
+        partition, producer = cut.led_by(leader), producer_at(cut.controller)
+        write(producer, partition)
+        towards = [(node.node_id, leader.node_id) for node in (cut.controller, follower)]
+        cut.network.reject([*towards, *((target, source) for source, target in towards)])
+        assert max(write(producer, partition) for _ in range(3)) < WRITTEN_S
+        believed = leader.ask(f"/v3/clusters/-/topics/orders/partitions/{partition}/replicas/{leader.node_id}")
+        assert believed["is_leader"]
+
+        # The old leader's log ends at 1. "Out of range" would send this consumer back to 0.
+        lines: list[str] = []
+        settings = {"group.id": "g", "auto.offset.reset": "earliest", "enable.auto.commit": False, "debug": "fetch"}
+        logger = SimpleNamespace(log=lambda _level, text, *values: lines.append(text % values))
+        consumer = confluent_kafka.Consumer(
+            {"bootstrap.servers": f"{leader.host}:{leader.kafka_port}", **settings}, logger=logger
+        )
+        stack.callback(consumer.close)
+        consumer.assign([confluent_kafka.TopicPartition("orders", partition, 3)])
+        received = []
+
+        def poll() -> list[confluent_kafka.Message]:
+            received.extend(consumer.consume(1, 0.1))
+            return received
+
+        wait_until(lambda: poll() or any("Not leader" in line for line in lines), "the old leader has answered")
+        cut.network.heal()
+        wait_until(poll, "the consumer gets a record")
+        assert 3 == received[0].offset()
 
 
 def reasons(node: Node) -> list[str]:

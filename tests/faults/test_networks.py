@@ -6,6 +6,7 @@ own: `test_namespaces.py` runs this file in one.
 
 import contextlib
 import ctypes
+import errno
 import os
 import socket
 import threading
@@ -178,6 +179,26 @@ def test_a_reset_ends_the_connections_of_the_link(wire: Wire):
             return True
 
     wait_until(is_over, "the connection has ended")
+
+
+def test_a_rejecting_node_refuses_connections_to_its_peer_port_until_it_is_healed(wire: Wire):
+    there = wire.nodes[THERE]
+    listed = "advertised.peer.listeners" if isinstance(wire.site, Proxied) else "peer.listeners"
+    host, _, port = setting(there, listed).rpartition(":")
+
+    def error_number() -> int:
+        with wire.site.socket(HERE) as probe:
+            return probe.connect_ex((host, int(port)))
+
+    with wire.site.socket(THERE) as listener:
+        listener.bind((there.host, int(setting(there, "peer.listeners").rsplit(":", 1)[1])))
+        listener.listen()
+        wire.network.reject([(THERE, HERE), (THERE, ELSEWHERE)])
+        assert 0 == error_number(), "the other direction"
+        wire.network.reject([(HERE, THERE), (ELSEWHERE, THERE)])
+        assert errno.ECONNREFUSED == error_number()
+        wire.network.heal()
+        assert 0 == error_number()
 
 
 def test_a_reset_of_the_other_direction_leaves_it(wire: Wire):

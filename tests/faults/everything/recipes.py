@@ -20,6 +20,7 @@ from tests.faults.everything.evidence import STATE, TOPICS
 from tests.faults.everything.world import AHEAD, GROUPS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
+from tests.faults.links import Links
 from tests.faults.operator import backups
 from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.faults.store import store_down
@@ -71,6 +72,28 @@ def killed(world: World) -> None:
     if world.advisor.running:
         world.go_on()
     world.start(*victims)
+
+
+def rejecting_link(world: World) -> None:
+    """A node's links refuse connections, so that it is taken for dead while it lives; then those of another node."""
+    # Nodes read their addresses when they start, so the proxies come and go with a restart.
+    world.stop(*world.nodes, may_kill=False)
+    with contextlib.ExitStack() as stack:
+        for node in world.nodes:
+            stack.enter_context(_configured(node, str))
+        links = stack.enter_context(contextlib.closing(Links(world.cluster, world.chance.randrange(1 << 30))))
+        world.start(*world.nodes)
+        links.know(world.nodes)
+        world.resume(AHEAD)
+        for victim, is_both_ways in zip(world.chance.sample(world.nodes, 2), (True, False), strict=True):
+            world.wait_well()
+            towards = {(node.node_id, victim.node_id) for node in world.nodes if node is not victim}
+            links.reject(towards | {(target, source) for source, target in towards if is_both_ways})
+            time.sleep(world.chance.uniform(1, 6))  # sleeps: how long it lasts is what the seed draws
+            links.heal()
+            world.go_on()
+        world.stop(*world.nodes, may_kill=False)
+    world.start(*world.nodes)
 
 
 def new_disk(world: World) -> None:
@@ -367,7 +390,7 @@ def rehearsal(world: World) -> None:
 RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
-        *(killed, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
+        *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, keep_backups, open_transaction),
         *(failing_store, lost_object, lost_cluster, rehearsal),
