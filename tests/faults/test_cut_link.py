@@ -133,13 +133,14 @@ def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for
     with contextlib.ExitStack() as stack:
         cut = Cut(tmp_path / "cluster", stack, session_ms=120_000)
         leader, follower = cut.others
-        partition, producer = cut.led_by(leader), producer_at(cut.controller)
-        write(producer, partition)
+        partition = cut.led_by(leader)
+        write(producer_at(leader), partition)
         towards = [(node.node_id, leader.node_id) for node in (cut.controller, follower)]
         cut.network.reject([*towards, *((target, source) for source, target in towards)])
-        assert max(write(producer, partition) for _ in range(3)) < WRITTEN_S
-        believed = leader.ask(f"/v3/clusters/-/topics/orders/partitions/{partition}/replicas/{leader.node_id}")
-        assert believed["is_leader"]
+        wait_until(lambda: cut.controller.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "it is fenced")
+        with cut.controller.client(timeout_s=30) as client:
+            assert (1, 2, 3) == client.send_batch("orders", partition, ("a", "b", "c"))[0].offsets
+        assert not leader.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "as far as it knows"
 
         # The old leader's log ends at 1. "Out of range" would send this consumer back to 0.
         lines: list[str] = []
