@@ -64,8 +64,9 @@ def start_producers(lanes: Lanes, settings: dict[str, Any]) -> None:
 
 def start_coordinated(lanes: Lanes, settings: dict[str, Any]) -> None:
     """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
-    with contextlib.closing(Consumer(settings | {"group.id": "first"})) as first:
-        first.committed([TopicPartition(TOPIC, 0)], PATIENCE_S)  # creates the offsets topic
+    with contextlib.closing(Consumer(settings | {"group.id": "first"})) as first, contextlib.suppress(KafkaException):
+        # This creates the offsets topic. Kafka may answer with an error while its coordinator still starts.
+        first.committed([TopicPartition(TOPIC, 0)], PATIENCE_S)
     Producer(settings | {"transactional.id": "first"}).init_transactions(PATIENCE_S)
     topics = AdminClient(settings).list_topics(timeout=PATIENCE_S).topics
     groups, transactions = topics["__consumer_offsets"], topics["__transaction_state"]

@@ -17,6 +17,8 @@ from scripts.bench.peers.pump import fail
 PACE_S: Final = 0.04
 """The time between two attempts of a lane, and so the resolution of the figures."""
 PATIENCE_S: Final = 120.0
+CLOSE_S: Final = 5.0
+"""A client may wait long for a dead node while it closes, and the servers must be stopped all the same."""
 
 
 class Lanes:
@@ -35,8 +37,9 @@ class Lanes:
 
     def __exit__(self, *_: object) -> None:
         self._stopping.set()
+        deadline_s = time.monotonic() + CLOSE_S
         for thread in self._threads:
-            thread.join(PATIENCE_S)
+            thread.join(max(0.0, deadline_s - time.monotonic()))
 
     def add(self, row: str) -> Callable[[], None]:
         """Add a lane, and return the function that notes a success."""
