@@ -201,7 +201,7 @@ def leader_dies(cluster: Cluster, writers: list[Writer]) -> None:
         lambda: cluster.partition(0).get("leader_id") not in (None, before["leader_id"]), "a new leader"
     )
     now = cluster.partition(0)
-    check(f"node {now['leader_id']} leads {TOPIC}-0, {seconds:.1f} s later (the session timeout is 3 s)", is_true=True)
+    check(f"node {now['leader_id']} leads {TOPIC}-0, {seconds:.1f} s later", is_true=True)
     more = wait_until(
         lambda: (cluster.partition(0).get("high_watermark") or 0) > before["high_watermark"] + LINES_A_SECOND,
         "records after the failover",
