@@ -149,7 +149,7 @@ class Node:
             deletion_ms=self.clock_check.deletion_ms,
         )
         self.replication_tls: ssl.SSLContext | None = None
-        self._session = ControllerSession(config.broker_session_timeout_ms)
+        self._session = ControllerSession(config.broker_session_timeout_ms or self.image.session_timeout_ms)
         self._heartbeats: Heartbeats | None = None
         self._registration: Registration | None = None
         self.condition = self._new_condition()
@@ -318,6 +318,7 @@ class Node:
         await hand_quorum_over(self.quorum)
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
+        self._session.timeout_ms = self.config.broker_session_timeout_ms or self.image.session_timeout_ms
         self.condition.on_answer(answer)
         self.clock_check.on_answer(answer)
         self._full_disks.on_troubles(answer.troubles)

@@ -17,7 +17,16 @@ from metadata import bounds
 from metadata.access.access_state import NO_ACCESS_STATE, StoredAccess
 from metadata.answers import AdminAnswer, AnswerWindow
 from metadata.commands import Proposal
-from metadata.image import LATEST_METADATA_VERSION, Broker, Configs, Image, Loss, Timelines, Topic
+from metadata.image import (
+    EARLIER_SESSION_TIMEOUT_MS,
+    LATEST_METADATA_VERSION,
+    Broker,
+    Configs,
+    Image,
+    Loss,
+    Timelines,
+    Topic,
+)
 from metadata.remote.remote_state import NO_REMOTE_STATE, RemoteState
 from metadata.requests import Envelope
 from wire.errors import ErrorCode, RefusedError
@@ -69,6 +78,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     first_voters_count: bounds.CountField | UnsetType = UNSET
     """These are left out before metadata version 4."""
     losses: tuple[Loss, ...] | UnsetType = UNSET
+    session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
+    """These are left out before metadata version 5."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -156,6 +167,9 @@ def encode_snapshot(image: Image) -> bytes:
             remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
             first_voters_count=image.first_voters_count or UNSET,
             losses=image.losses or UNSET,
+            session_timeout_ms=(
+                UNSET if image.session_timeout_ms == EARLIER_SESSION_TIMEOUT_MS else image.session_timeout_ms
+            ),
         )
     )
     return SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, SNAPSHOT_FORMAT_VERSION, len(body)) + body
@@ -193,6 +207,7 @@ def decode_snapshot(data: bytes) -> Image:
         remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
         first_voters_count=parts.first_voters_count or 0,
         losses=parts.losses or (),
+        session_timeout_ms=parts.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS,
     )
 
 

@@ -268,7 +268,8 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     """Raise the cluster's metadata version. Precondition: it is `expected_version`; all brokers support `version`.
 
     `secret` becomes the cluster's secret (`AccessState`), unless it has one. The first version has none, and its nodes
-    refuse a command with this field. `first_voters_count` is given for a new cluster only (`Image`).
+    refuse a command with this field. `first_voters_count` and `session_timeout_ms` are given for a new cluster only
+    (`Image`), and the latter from version 5 on.
     """
 
     METADATA_VERSION: ClassVar[int] = 0
@@ -276,6 +277,7 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     version: bounds.VersionField
     secret: SecretField | UnsetType = UNSET
     first_voters_count: bounds.CountField | UnsetType = UNSET
+    session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
 
     def __repr__(self) -> str:
         """Without the secret."""

@@ -28,6 +28,10 @@ SAFEGUARDS_METADATA_VERSION = 5
 """From this version on every node runs release 0.3.0 or a later one, and reads what that release stores and sends."""
 LATEST_METADATA_VERSION = 5
 LATEST_TRANSACTION_VERSION = 2
+SESSION_TIMEOUT_MS = 3_000
+"""For a cluster that this release forms. It spans six heartbeats, and the election of a controller."""
+EARLIER_SESSION_TIMEOUT_MS = 6_000
+"""For a cluster that an earlier release has formed: an upgrade must not make it fence nodes that it did not fence."""
 TIMELINES_MAX = 1_000
 EPOCH_STEP = 10**6
 """A recovery from older metadata raises the epochs of every partition by at least this."""
@@ -261,6 +265,8 @@ class Image(Struct, frozen=True, kw_only=True):
     """What the cluster's store has."""
     first_voters_count: int = 0
     """How many voters a cluster began with; 0 if it began with an older release (`keeping.py`)."""
+    session_timeout_ms: int = EARLIER_SESSION_TIMEOUT_MS
+    """The default of `broker.session.timeout.ms`. It is here so that all nodes of a cluster have the same one."""
     losses: tuple[Loss, ...] = ()
     """At most one for each cause, from metadata version 5 on. The controller removes each after a day."""
 
@@ -289,6 +295,7 @@ class Image(Struct, frozen=True, kw_only=True):
         quorum_id: UUID | None = None,
         remote: RemoteState = NO_REMOTE_STATE,
         first_voters_count: int = 0,
+        session_timeout_ms: int = EARLIER_SESSION_TIMEOUT_MS,
         losses: tuple[Loss, ...] = (),
     ) -> "Image":
         """Build an image with its derived indexes."""
@@ -312,6 +319,7 @@ class Image(Struct, frozen=True, kw_only=True):
             quorum_id=quorum_id,
             remote=remote,
             first_voters_count=first_voters_count,
+            session_timeout_ms=session_timeout_ms,
             losses=losses,
         )
 

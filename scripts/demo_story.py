@@ -24,7 +24,6 @@ TOPIC: Final = "access"
 PARTITIONS: Final = 3
 LINES_A_SECOND: Final = 2_000
 """Into each partition, so that there are always requests in flight."""
-SESSION_TIMEOUT_S: Final = 3
 LIMIT_S: Final = 30.0
 """The time limit for each wait, much longer than it takes."""
 _PATHS: Final = ("/", "/search?q=log", "/cart", "/checkout", "/static/site.css", "/item/%d", "/api/v1/items")
@@ -82,9 +81,8 @@ class Cluster:
         """Start the stopped nodes."""
         show_command(f"kraft up {' '.join(arguments)}".rstrip())
         began_s = time.monotonic()
-        timeout = ("--set", f"broker.session.timeout.ms={SESSION_TIMEOUT_S}000") if arguments else ()
         place = ("--any-port", "--data-dir", str(self.folder), "--format", "json", "-q")
-        ended = subprocess.run([KRAFT, "up", *arguments, *timeout, *place], capture_output=True, text=True, check=False)
+        ended = subprocess.run([KRAFT, "up", *arguments, *place], capture_output=True, text=True, check=False)
         if ended.returncode != 0:
             raise FalseClaim(ended.stderr.strip())
         self.nodes = json.loads(ended.stdout)["nodes"]

@@ -5,7 +5,7 @@ brokers, the node's configuration, the default. Pure. `metadata.broker_settings`
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Final
 
@@ -36,6 +36,7 @@ _DERIVED_FIELDS: Final = {
     "inter.broker.listener.name": "replication_listener",
     "offsets.topic.replication.factor": "default_replication_factor",
     "transaction.state.log.replication.factor": "groups.topic_replication_factor",
+    "broker.session.timeout.ms": "broker_session_timeout_ms",
     "socket.request.max.bytes": "socket_request_max_bytes",
     "http.body.max.bytes": "http_body_max_bytes",
     "log.remote.storage.enable": "remote.stores_new_topics",
@@ -56,8 +57,11 @@ class BrokerConfigEntry:
     documentation: str
 
 
-def describe_broker(config: NodeConfig, broker_configs: Mapping[int, Configs]) -> list[BrokerConfigEntry]:
-    """All settings of this broker, by name."""
+def describe_broker(
+    config: NodeConfig, broker_configs: Mapping[int, Configs], *, session_timeout_ms: int | None = None
+) -> list[BrokerConfigEntry]:
+    """All settings of this broker, by name. `session_timeout_ms` is the cluster's default for the session."""
+    config = replace(config, broker_session_timeout_ms=session_timeout_ms)
     names = sorted({*KEYS, *DYNAMIC_SETTINGS})
     return [describe_setting(name, config, broker_configs) for name in names]
 

@@ -257,8 +257,9 @@ def _with_both_families(config: NodeConfig) -> NodeConfig:
 
 
 def _check_times(config: NodeConfig, settings: Mapping[str, Setting]) -> None:
-    if config.broker_session_timeout_ms < 2 * config.broker_heartbeat_interval_ms:
-        setting = settings.get("broker.session.timeout.ms") or settings["broker.heartbeat.interval.ms"]
+    session_ms = config.broker_session_timeout_ms  # both defaults are long enough for any interval
+    if session_ms is not None and session_ms < 2 * config.broker_heartbeat_interval_ms:
+        setting = settings["broker.session.timeout.ms"]
         raise refuse(setting, "the session timeout must be at least twice broker.heartbeat.interval.ms")
     if config.groups.session_timeout_ms_min > config.groups.session_timeout_ms_max:
         setting = settings.get("group.min.session.timeout.ms") or settings["group.max.session.timeout.ms"]

@@ -207,9 +207,10 @@ class NodeConfig:
         default=False,
     )
 
-    broker_session_timeout_ms: int = setting(
-        "broker.session.timeout.ms", Integer(500, 600_000), 6_000,
+    broker_session_timeout_ms: int | None = setting(
+        "broker.session.timeout.ms", Integer(500, 600_000), None,
         "Fence a broker after this long without a heartbeat; at least twice the heartbeat interval.",
+        default_text="`3000`; `6000` in a cluster formed before 0.3.0",
     )
     broker_heartbeat_interval_ms: int = setting(
         "broker.heartbeat.interval.ms", Integer(50, HEARTBEAT_INTERVAL_MS_MAX), HEARTBEAT_INTERVAL_MS_MAX,

@@ -9,10 +9,10 @@ monotonic clock, which continues while the process is stopped (S20).
 class ControllerSession:
     """The session of one broker process; `timeout_ms` is the controller's `broker.session.timeout.ms`."""
 
-    __slots__ = ("_answered_ms", "_timeout_ms", "_up_to_date_ms")
+    __slots__ = ("_answered_ms", "_up_to_date_ms", "timeout_ms")
 
     def __init__(self, timeout_ms: int) -> None:
-        self._timeout_ms = timeout_ms
+        self.timeout_ms = timeout_ms
         self._answered_ms: float | None = None
         self._up_to_date_ms: float | None = None
 
@@ -36,4 +36,4 @@ class ControllerSession:
         return self._is_within(self._up_to_date_ms, now_ms)
 
     def _is_within(self, sent_ms: float | None, now_ms: float) -> bool:
-        return sent_ms is not None and now_ms - sent_ms < self._timeout_ms
+        return sent_ms is not None and now_ms - sent_ms < self.timeout_ms

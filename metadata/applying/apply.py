@@ -145,7 +145,8 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
         random_bytes = command.secret if isinstance(command.secret, bytes) else b""
         after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
     if command.first_voters_count:
-        after = structs.replace(after, first_voters_count=command.first_voters_count)
+        session_ms = command.session_timeout_ms or image.session_timeout_ms
+        after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)
     if command.first_voters_count == 1 and command.version >= SAFEGUARDS_METADATA_VERSION:
         # This may be the first node of a grown cluster that has lost its disk (V14). Its producers will go on in the
         # older cluster, where a batch with an id that is in use there would pass for a retry and be dropped (S13).

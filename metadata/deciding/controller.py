@@ -38,7 +38,16 @@ from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
 from metadata.directory_proofs import is_of_another_quorum, judge
-from metadata.image import LATEST_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Broker, CommandId, Image
+from metadata.image import (
+    EARLIER_SESSION_TIMEOUT_MS,
+    FIRST_METADATA_VERSION,
+    LATEST_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+    SESSION_TIMEOUT_MS,
+    Broker,
+    CommandId,
+    Image,
+)
 from metadata.keeping import KeepingSettings, growing_factor, keeping_settings
 from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
 from metadata.verdicts import Verdict
@@ -50,8 +59,8 @@ from wire.errors import ErrorCode, RefusedError
 class ControllerSettings:
     """Timeouts and leader balance of the controller, and its policy for topics."""
 
-    session_timeout_ms: int
-    """A broker without a heartbeat for this long is fenced. Brokers send one every 0.5 s."""
+    session_timeout_ms: int | None
+    """A broker without a heartbeat for this long is fenced; None: as the image says. Brokers send one every 0.5 s."""
     proposal_retry_ms: int = 1000
     """A proposal that has not changed the image by then is repeated."""
     rebalances_leaders: bool
@@ -101,7 +110,8 @@ class Controller:
         """The last troubles with their facts: every heartbeat asks for them, and they seldom change."""
         self.voters_count: Callable[[], int] = lambda: 1
         """How many voters the quorum has; the driver sets it."""
-        self.hold = StaleMetadataHold(settings.session_timeout_ms)
+        self._session_timeout_ms = settings.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS
+        self.hold = StaleMetadataHold(self._session_timeout_ms)
 
     def activate(self, image: Image, now_ms: int, silent_since_ms: Mapping[int, int] | None = None) -> None:
         """Start without sessions, after this node became the quorum's leader and passed its `barrier`.
@@ -319,6 +329,8 @@ class Controller:
             return None
         self._upgraded_ms = now_ms
         command = raise_version(image, LATEST_METADATA_VERSION, secret=new_id().bytes)
+        if image.cluster_metadata_version == FIRST_METADATA_VERSION:  # else an earlier release has formed it
+            command = structs.replace(command, session_timeout_ms=SESSION_TIMEOUT_MS)
         return Proposal(command=structs.replace(command, first_voters_count=self.voters_count()))
 
     def tick(self, image: Image, now_ms: int) -> list[Proposal]:
@@ -328,6 +340,7 @@ class Controller:
         Fences silent and stopping brokers, unfences those that returned, elects leaders and completes reassignments. If
         none of that is due, elects preferred leaders at intervals. Cheap if nothing changed.
         """
+        self._session_timeout_ms = self._settings.session_timeout_ms or image.session_timeout_ms
         if self.hold.broker_ids(now_ms):
             return self._tick_while_held(image, now_ms)
         commands: list[Command] = list(self._fence_and_shutdown_commands(image, now_ms))
@@ -369,7 +382,7 @@ class Controller:
             if broker.fenced:
                 continue
             session = self._session(broker)
-            silent = now_ms - self._last_heartbeat_ms(broker, session) > self._settings.session_timeout_ms
+            silent = now_ms - self._last_heartbeat_ms(broker, session) > self._session_timeout_ms
             wants_fence = session is not None and session.wants_fence
             if silent or wants_fence or (broker.in_controlled_shutdown and _may_leave(image, broker, session)):
                 yield FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch)
@@ -387,7 +400,7 @@ class Controller:
             return []
         dead = [image.brokers[broker_id] for broker_id in self._dead_since_ms if broker_id in image.brokers]
         # After a session the timeout would have fenced a broker too, so it counts no longer.
-        since_ms = now_ms - self._settings.session_timeout_ms
+        since_ms = now_ms - self._session_timeout_ms
         fenced_count = sum(bool(b.is_fenced_early) and self._dead_since_ms[b.broker_id] >= since_ms for b in dead)
         minority = (fenced_count + sum(not broker.fenced for broker in image.brokers.values()) - 1) // 2
         return [broker.broker_id for broker in dead if not broker.fenced][: max(0, minority - fenced_count)]
@@ -450,7 +463,7 @@ class Controller:
 
     def _live_session(self, broker: Broker, now_ms: int) -> Session | None:
         session = self._session(broker)
-        return session if session and now_ms - session.heartbeat_ms <= self._settings.session_timeout_ms else None
+        return session if session and now_ms - session.heartbeat_ms <= self._session_timeout_ms else None
 
 
 def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:

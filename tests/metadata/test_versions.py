@@ -1,5 +1,6 @@
 """Nodes of two releases run side by side: none gets a command, an answer or a snapshot that it cannot read."""
 
+import dataclasses
 from typing import get_args
 
 import msgspec
@@ -254,3 +255,20 @@ def test_s13_two_clusters_that_one_voter_has_formed_give_different_producer_ids(
 
     assert 3 == len({0, first_id(b"a" * 16, voters=1), first_id(b"b" * 16, voters=1)})
     assert 0 == first_id(b"a" * 16, voters=1, version=4), "release 0.2.0 applies this entry too"
+
+
+@pytest.mark.parametrize(
+    ("formed_at", "stated_ms", "session_ms"), [(1, None, 3_000), (4, None, 6_000), (1, 5_000, 5_000)]
+)
+def test_only_a_cluster_that_this_release_forms_gets_the_shorter_session(formed_at, stated_ms, session_ms):
+    world = World(brokers=3)
+    if formed_at > 1:
+        world.propose(SetMetadataVersion(expected_version=1, version=formed_at, secret=SECRET, first_voters_count=3))
+    world.upgrade()
+    world.restore()
+    world.settings = dataclasses.replace(world.settings, session_timeout_ms=stated_ms)
+    world.new_controller()
+    world.pass_time(session_ms, alive=(1, 2))
+    assert not world.image.brokers[3].fenced
+    world.pass_time(500, alive=(1, 2))
+    assert world.image.brokers[3].fenced

@@ -102,7 +102,9 @@ class BrokerConfigs(ClusterConfigs):
 
     async def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
         links, node = Links(request), context_of(request).node
-        entries = describe_broker(node.config, node.image.broker_configs)
+        entries = describe_broker(
+            node.config, node.image.broker_configs, session_timeout_ms=node.image.session_timeout_ms
+        )
         return [BrokerConfigData(broker_id=owner, **_fields(links, self.path(owner), entry)) for entry in entries]
 
     def missing_text(self, owner: int, /) -> str:

@@ -121,3 +121,9 @@ async def test_a_setting_leaves_deaths_to_the_timeouts(tmp_path):
         (node,) = cluster.running_nodes
         await until(lambda: node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION)
         assert not transport_of(node).deaths.is_watching
+
+
+async def test_a_broker_of_a_new_cluster_counts_its_session_as_the_controller_does(tmp_path):
+    async with RealCluster(tmp_path, 1, ["broker.heartbeat.interval.ms=50"]) as cluster:
+        (node,) = cluster.running_nodes
+        await until(lambda: 3_000 == node._session.timeout_ms == node._controller._controller._session_timeout_ms)

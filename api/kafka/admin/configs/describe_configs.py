@@ -94,7 +94,11 @@ def _settings(
         case config_resources.BROKER:
             configs = node.image.broker_configs
             is_all = own_broker_id(call, name) == CLUSTER_WIDE
-            entries = describe_cluster_wide(configs) if is_all else describe_broker(node.config, configs)
+            entries = (
+                describe_cluster_wide(configs)
+                if is_all
+                else describe_broker(node.config, configs, session_timeout_ms=node.image.session_timeout_ms)
+            )
             return [
                 broker_config(entry, with_synonyms=with_synonyms, with_documentation=with_documentation)
                 for entry in entries
