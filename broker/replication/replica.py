@@ -73,12 +73,16 @@ class Replica(ReplicaRole):
                 buffer, acks=acks, expected_offset=expected_offset, checked=checked, in_transaction=in_transaction
             )
         except RefusedError as refused:
-            if rests_on_log_end(refused):
-                await self.confirm()
-            raise
-        if acks == ACKS_ALL and self.log.high_watermark <= appended.last_offset:
-            await self._wait_until_committed(appended, timeout_ms)
-        return appended
+            if not rests_on_log_end(refused):
+                raise
+            final = [refused]  # a variable that kept it would be a cycle with its traceback, and hold the records
+        else:
+            if acks == ACKS_ALL and self.log.high_watermark <= appended.last_offset:
+                await self._wait_until_committed(appended, timeout_ms)
+            return appended
+        # Not in the handler above: compiled code shares the exception that is being handled with all other tasks.
+        await self.confirm()
+        raise final.pop()
 
     def append_now(
         self,
