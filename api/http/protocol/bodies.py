@@ -75,15 +75,20 @@ def _timeout_error(deadline_s: float) -> ApiError:
     return ApiError(408, REQUEST_TIMEOUT, message, headers={"Connection": "close"})
 
 
-async def read_body(request: web.Request, settings: HttpSettings, *, extra_bytes: int = 0) -> bytes:
-    """Read and inflate the whole body; `extra_bytes` are allowed beyond the usual limit."""
+async def read_body(
+    request: web.Request, settings: HttpSettings, *, extra_bytes: int = 0, inflates: bool = True
+) -> bytes:
+    """Read and inflate the whole body; `extra_bytes` are allowed beyond the usual limit.
+
+    Without `inflates` the body is returned as it came, whatever its Content-Encoding.
+    """
     limit_bytes = settings.body_bytes_max + extra_bytes
     announced = request.content_length
     if announced is not None and announced > limit_bytes:
         raise too_large_error(
             "the body", limit_bytes=limit_bytes, fix=f"{SMALLER}, or send a chunked stream of records"
         )
-    inflater = _inflater(request)
+    inflater = _inflater(request) if inflates else None
     held = request_bytes()
     if request.content.is_eof():  # a small body arrives with the head
         body = request.content.read_nowait()

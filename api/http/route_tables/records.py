@@ -14,7 +14,7 @@ from api.http.routing.route import Route
 from api.http.schemas import schemas_by_id
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
-from api.http.writes import encoded_documents, records, records_batch, records_v2, records_v3, request_writes
+from api.http.writes import encoded_documents, records, records_batch, records_v2, records_v3, request_writes, webhook
 from api.http.writes.idempotence import ABOUT_HEADERS
 
 _RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
@@ -48,7 +48,7 @@ _STREAM: Final = record_rendering.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
-    return [*_writes(), *_reads(), _atomic_batch(), *_streams(), _schema(), _encoding(), *_log_bounds()]
+    return [*_writes(), _webhook(), *_reads(), _atomic_batch(), *_streams(), _schema(), _encoding(), *_log_bounds()]
 
 
 def _writes() -> list[Route]:
@@ -104,6 +104,25 @@ def _writes() -> list[Route]:
             quota=WRITES,
         ),
     ]
+
+
+def _webhook() -> Route:
+    return Route(
+        "POST",
+        TOPIC + "/webhook",
+        webhook.post_webhook,
+        needs=WRITE_TOPIC,
+        name="produceKraftWebhook",
+        summary="Store a body of any type as one record, byte for byte.",
+        about="The record has the request's `content-type` and `content-encoding`, and the `headers` that you name.",
+        query=webhook.WebhookQuery,
+        body={OCTET_STREAM: bytes},
+        example={"headers": "X-Signature"},
+        answers={200: records_v3.ProduceResponse},
+        answer_headers=ABOUT_LEADER,
+        errors={413: _PRODUCE_ERRORS[413], 422: "the topic validates schemas, and the body or the key names none"},
+        quota=WRITES,
+    )
 
 
 def _atomic_batch() -> Route:
