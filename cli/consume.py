@@ -14,12 +14,13 @@ from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.group_consumer import GroupConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
-from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.invocation import FORMATS, Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
 
 if TYPE_CHECKING:
     from cli.records.decoded_records import DecodedRecords
+    from cli.records.table_output import CsvTable
 
 WAIT_MS: Final = 5_000
 WAIT_AMONG_TOPICS_MS: Final = 100
@@ -27,7 +28,7 @@ UNREADABLE_PAUSE_S: Final = 0.2
 UNREADABLE_PATIENCE_S: Final = 30.0
 
 
-@command(only_prints=True)
+@command(only_prints=True, formats=(*FORMATS, "csv"))
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @click.option("-o", "--offset", "span_text", metavar="OFFSET", help="First offset, or a range; see above.")
 @click.option("--from-beginning", is_flag=True, help="The same as -o start.")
@@ -49,6 +50,8 @@ UNREADABLE_PATIENCE_S: Final = 30.0
     help="read_uncommitted: also records of open and aborted transactions.",
 )
 @click.option("--decode", is_flag=True, help="Print Avro, Protobuf and JSON Schema as JSON.")
+@click.option("--json-values", is_flag=True, help="Print values that are JSON as JSON, and in CSV a column a field.")
+@click.option("--exact-cells", is_flag=True, help="With --format csv: do not put a ' before formulas.")
 def consume(
     *,
     topics: tuple[str, ...],
@@ -61,6 +64,8 @@ def consume(
     group_id: str | None,
     isolation: str,
     decode: bool,
+    json_values: bool,
+    exact_cells: bool,
 ) -> None:
     """Print the records of topics, by default one value per line.
 
@@ -85,13 +90,19 @@ def consume(
       with --from-beginning at the start), shares the partitions with the other
       members, commits printed records, and leaves the group on Ctrl-C
 
-    --format json prints one array, --format ndjson one document per line. On a
-    terminal, control characters of records appear as escapes such as \\x1b.
+    \b
+    Files for pandas, DuckDB and spreadsheets
+      --format json | ndjson   one array, or one document per line
+      --format csv             a row for each record
+      --json-values            with these: JSON as JSON, not as escaped text
+
+    On a terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, decoded = current(), _decoded_records() if decode else None
+    printer = Printer(invocation, template_text, json_values=json_values, exact_cells=exact_cells)
     if group_id is not None:
         reset = _reset(span_text, partitions_text, from_beginning=from_beginning)
-        with Printer(invocation, template_text) as printer:
+        with printer:
             _print_group(
                 invocation, group_id, topics, printer, limit=limit, reset=reset, isolation=isolation, decoded=decoded
             )
@@ -103,7 +114,6 @@ def consume(
     elif ends and span.until is None:
         span = Span(span.start, END)
     partitions = _partitions(partitions_text) if partitions_text is not None else None
-    printer = Printer(invocation, template_text)
     client = HttpClient.of(invocation)
     consumers = [
         TopicConsumer(client, topic, span, partitions, waits=not ends, isolation=isolation, decoded=decoded)
@@ -216,18 +226,39 @@ def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, en
 class Printer:
     """Writes records to stdout as bytes, and flushes them at once."""
 
-    def __init__(self, invocation: Invocation, template_text: str | None) -> None:
+    def __init__(
+        self, invocation: Invocation, template_text: str | None, *, json_values: bool = False, exact_cells: bool = False
+    ) -> None:
+        is_csv = invocation.format == "csv"
+        if template_text is not None and (is_csv or json_values):
+            raise click.UsageError("-f prints text of your own: it goes with neither --format csv nor --json-values.")
+        if json_values and not (is_csv or invocation.is_machine_readable):
+            raise click.UsageError("--json-values needs --format json, ndjson or csv.")
+        if exact_cells and not is_csv:
+            raise click.UsageError("--exact-cells is for --format csv.")
+        self._notice = invocation.notice
+        self._table: CsvTable | None = None
         self._is_array = invocation.format == "json" and template_text is None
         self._written = False
         self._format: Formatter
-        if template_text is None and invocation.is_machine_readable:
+        if is_csv:
+            from cli.records import table_output  # noqa: PLC0415 - other formats are printed sooner without it
+
+            self._table = table_output.CsvTable(exact_cells=exact_cells, is_for_terminal=sys.stdout.isatty())
+            self._format = self._table.format
+        elif template_text is None and invocation.is_machine_readable:
             self._format = _array_items if self._is_array else _document_lines
-            return
-        try:
-            text = template_text or (WIDE if invocation.format == "wide" else PLAIN)
-            self._format = template(text, is_for_terminal=sys.stdout.isatty())
-        except ValueError as error:
-            raise click.UsageError(f"-f: {error}") from None
+        else:
+            try:
+                text = template_text or (WIDE if invocation.format == "wide" else PLAIN)
+                self._format = template(text, is_for_terminal=sys.stdout.isatty())
+            except ValueError as error:
+                raise click.UsageError(f"-f: {error}") from None
+        if json_values:
+            from cli.records.table_output import with_json_values  # noqa: PLC0415 - as above
+
+            format_marked = self._format
+            self._format = lambda records: format_marked(with_json_values(records))
 
     def write(self, records: ConsumedRecords) -> None:
         """Print records; raises OutputClosed if the reader of stdout has left."""
@@ -243,7 +274,9 @@ class Printer:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Close the JSON array, also after a failure."""
+        """Close the JSON array or the table, also after a failure."""
+        if self._table is not None:
+            sys.stdout.buffer.write(self._table.finish(self._notice))
         if self._is_array:
             sys.stdout.buffer.write(b"]\n" if self._written else b"[]\n")
 

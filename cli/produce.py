@@ -1,24 +1,41 @@
 """`kraft produce`: the console producer. It reports exactly which records were acknowledged."""
 
 import os
+import shlex
 import stat
 import time
-from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
+from cli.records.file_kinds import file_name_advice
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import ProduceOptions, Producer, Receipts
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.plain_text import printable
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import count, print_document, size
 from wire.compression import Compression
+
+if TYPE_CHECKING:
+    from cli.records.schema_encoding import SchemaEncoder
+
+FILE_INPUTS: Final = ("csv", "json")
+RESUME_AT: Final = " (--resume-at {})"
+INPUTS_OF_OPTIONS: Final = {
+    "key_field": FILE_INPUTS,
+    **dict.fromkeys(("separator", "skip_lines", "decimal"), ("csv",)),
+    **dict.fromkeys(("key_separator", "delimiter"), ("lines", "ndjson")),
+    "null_marker": ("lines", "ndjson", "csv"),
+}
+"""The options that do not go with every `--input`, and the inputs that they go with."""
 
 
 @command()
@@ -29,14 +46,24 @@ from wire.compression import Compression
 @click.option("-K", "--key-separator", metavar="TEXT", help="Each line is key, this text, value; \\t is a tab.")
 @click.option("-H", "--header", "headers", metavar="NAME=VALUE", multiple=True, help="A header of every record.")
 @click.option("-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Write to this partition only.")
-@click.option("--null-marker", metavar="TEXT", help="Write a key or value that equals TEXT as null (a tombstone).")
+@click.option(
+    "--null-marker", metavar="TEXT", help="Write a key or value that equals TEXT as null (a tombstone); in CSV, a cell."
+)
 @click.option(
     *("--input", "input_format"),
-    type=click.Choice(["lines", "ndjson"]),
+    type=click.Choice(["lines", "csv", "json", "ndjson"]),
     default="lines",
     show_default=True,
-    help="ndjson: each line is a record as kraft consume --format ndjson, kcat -J or a stream prints it.",
+    help="csv: a JSON record for each row. json: a record for each element of an array, or for each line of JSON. "
+    "ndjson: each line is a record as kraft consume --format ndjson, kcat -J or a stream prints it.",
 )
+@click.option("--key-field", metavar="NAME", help="With csv and json: the column or field that is the key.")
+@click.option(
+    "--separator", metavar="CHAR", help="With csv: what separates cells.  [default: , ; \\t or |, as it fits]"
+)
+@click.option("--skip-lines", type=click.IntRange(min=0), metavar="N", help="With csv: skip N lines above the header.")
+@click.option("--decimal", type=click.Choice([".", ","]), help="With csv and --schema: the decimal mark of numbers.")
+@click.option("--resume-at", type=click.IntRange(min=1), metavar="N", help="Write from line or JSON element N on.")
 @click.option("--by-key", is_flag=True, help="With ndjson: choose partitions by key, not from the lines.")
 @click.option("-D", "--delimiter", metavar="TEXT", help="End records at TEXT, not at a newline: \\0, \\r\\n, ;")
 @click.option("--encoding", callback=check_encoding, metavar="NAME", help="Convert utf-16, cp1252... to UTF-8.")
@@ -45,7 +72,8 @@ from wire.compression import Compression
     is_flag=False,
     flag_value="",
     metavar="[SUBJECT]",
-    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT. Blank lines are skipped.",
+    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT. Blank lines are skipped, "
+    "and cells of CSV get the schema's types.",
 )
 @click.option(
     *("--key-schema", "key_subject"), is_flag=False, flag_value="", metavar="[SUBJECT]", help="The same for keys."
@@ -66,13 +94,12 @@ def produce(
     headers: tuple[str, ...],
     partition: int | None,
     by_key: bool,
-    delimiter: str | None,
-    encoding: str | None,
+    resume_at: int | None,
     acks: str,
     compression: str,
     value_subject: str | None,
     key_subject: str | None,
-    **of_lines: Any,
+    **of_input: Any,
 ) -> None:
     """Write records to TOPIC: the lines of stdin, or VALUE, or files.
 
@@ -81,6 +108,10 @@ def produce(
       kraft produce orders < lines.txt        one record per line, byte for byte
       kraft produce orders -K : < pairs.txt   one key:value per line
       kraft produce orders --schema < a.json  JSON lines, as Avro or Protobuf
+      kraft produce orders --input csv --key-field id < orders.csv
+                                              a JSON record for each row
+      kraft produce orders --input json < orders.json
+                                              one for each element or line
       kraft consume orders --from-beginning --format ndjson |
         kraft produce copy --input ndjson     the same records in another topic
 
@@ -90,7 +121,9 @@ def produce(
     After a failure it prints how many records were acknowledged and the line from which to resume.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    noun = "file" if files else "line" if delimiter is None else "record"
+    reading = InputOptions(**of_input)
+    _check_options(reading)
+    noun = "element" if reading.input_format == "json" else "line" if reading.delimiter is None else "record"
     options = ProduceOptions(
         topic=topic,
         partition=partition,
@@ -98,21 +131,63 @@ def produce(
         compression=Compression[compression.upper()],
         headers=tuple(_header(text) for text in headers),
         by_key=by_key,
-        noun=noun,
+        noun="file" if files else noun,
     )
     if value is None and value_subject and value_subject.startswith(("{", "[", '"')):  # VALUE stands after --schema
         value, value_subject = value_subject, ""
     began_s = time.monotonic()
-    parser = _parser(**of_lines)
-    if value_subject is not None and value is None and not files and isinstance(parser, LineFormat):
-        parser = parser._replace(skips_blank_lines=True)
-    source = _source(value, files, parser, delimiter=delimiter, encoding=encoding, topic=topic)
+    source = None
+    if reading.input_format in FILE_INPUTS:
+        _check_reads_stdin(topic, reading, files[0] if files else value)
+    else:
+        parser = _parser(reading)
+        if value_subject is not None and value is None and not files and isinstance(parser, LineFormat):
+            parser = parser._replace(skips_blank_lines=True)
+        source = _source(value, files, parser, delimiter=reading.delimiter, encoding=reading.encoding, topic=topic)
     client = HttpClient.of(invocation)
     producer = Producer(client, options)
-    source = _encoded(source, client, options, {"key": key_subject, "value": value_subject})
+    encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
+    source = source or _file_source(reading, encoders)
+    if resume_at is not None:
+        source = source._replace(runs=_from_number(source.runs, resume_at), resumption=RESUME_AT)
+    for encoder in encoders.values():
+        source = source._replace(runs=encoder.encode_all(source.runs))
     with StatusLine(invocation, reads=source.descriptor) as status_line:
         _write_all(producer, source, status_line, options)
-    _report(invocation, topic, producer.receipts, time.monotonic() - began_s)
+    is_plain = reading.input_format not in FILE_INPUTS and resume_at is None
+    _report(invocation, topic, producer.receipts, time.monotonic() - began_s, is_plain=is_plain)
+
+
+class InputOptions(NamedTuple):
+    """The options that say how the input becomes records."""
+
+    input_format: str
+    key: str | None
+    key_separator: str | None
+    key_field: str | None
+    null_marker: str | None
+    delimiter: str | None
+    encoding: str | None
+    separator: str | None
+    skip_lines: int | None
+    decimal: str | None
+
+
+def _check_options(reading: InputOptions) -> None:
+    for name, inputs in INPUTS_OF_OPTIONS.items():
+        if getattr(reading, name) is not None and reading.input_format not in inputs:
+            option = f"--{name.replace('_', '-')}"
+            raise click.UsageError(f"{option} does not go with --input {reading.input_format}: it is for {inputs[0]}.")
+
+
+def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) -> None:
+    """Refuse VALUE and -f, and a key for all records."""
+    if argument is not None:
+        name = shlex.quote(argument) if os.path.isfile(argument) else "FILE"  # noqa: PTH113 - it may be any text
+        option = f"--input {reading.input_format}"
+        raise click.UsageError(f"{option} reads stdin: kraft produce {topic} {option} < {name}")
+    if reading.key is not None:
+        raise click.UsageError(f"-k does not go with --input {reading.input_format}: use --key-field NAME.")
 
 
 class Source(NamedTuple):
@@ -121,8 +196,8 @@ class Source(NamedTuple):
     runs: Iterator[Run]
     descriptor: int | None = None
     """Of stdin, if the records come from there."""
-    tail_resumes: bool = False
-    """Whether `tail -n` can skip written records, since each is a line."""
+    resumption: str = ""
+    """How to skip the records that were written; `{}` stands for the number of the first missing one."""
 
 
 def _source(
@@ -142,6 +217,8 @@ def _source(
         raise click.UsageError("-f writes a whole file as one record: read a file of ndjson with < FILE.")
     notice = current().notice
     if value is not None:
+        if (hint := file_name_advice(topic, value)) is not None:
+            notice(printable(hint))
         return Source(one_by_one([os.fsencode(value)], parser))
     if files:
         return Source(one_by_one(whole_files(files, encoding, notice), parser))
@@ -150,21 +227,60 @@ def _source(
         notice(f"Each line becomes a record of {topic}; end with Ctrl-D.")
     ends = NEWLINE if delimiter is None else _unescape("-D", delimiter)
     lines = runs(descriptor, parser, delimiter=ends, encoding=encoding, notice=notice)
-    return Source(lines, descriptor, tail_resumes=delimiter is None and encoding is None)
+    return Source(lines, descriptor, " (tail -n +{})" if delimiter is None and encoding is None else "")
 
 
-def _encoded(source: Source, client: HttpClient, options: ProduceOptions, subjects: dict[str, str | None]) -> Source:
+def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"]) -> Source:
+    """Return the rows or elements of stdin."""
+    from cli.records import csv_input, json_input, text_input  # noqa: PLC0415 - plain lines start sooner without them
+
+    descriptor, notice = stdin_descriptor(), current().notice
+    if os.isatty(descriptor):
+        notice(f"Reading {reading.input_format.upper()} from the terminal; end with Ctrl-D.")
+    text = text_input.TextInput(descriptor, reading.encoding)
+    if reading.input_format == "json":
+        reader = json_input.JsonReader(text, key_field=reading.key_field, key_is_json="key" in encoders, notice=notice)
+        return Source(text_input.runs_of(reader.records(), text), descriptor, RESUME_AT)
+    separator = None if reading.separator is None else os.fsdecode(_unescape("--separator", reading.separator))
+    if separator is not None and (len(separator) > 1 or separator in ' "\r\n'):
+        raise click.UsageError("--separator must be one character, such as ; or \\t, and no blank or quote.")
+    if reading.decimal is not None and not encoders:
+        raise click.UsageError("--decimal is for --schema: without a schema all cells stay text.")
+    types = {part: encoder.cell_types() for part, encoder in encoders.items()}
+    options = csv_input.CsvOptions(
+        separator=separator,
+        skip_lines=reading.skip_lines or 0,
+        decimal=reading.decimal,
+        null_marker=reading.null_marker,
+        key_field=reading.key_field,
+        value_types=types.get("value"),
+        key_types=types.get("key"),
+    )
+    return Source(text_input.runs_of(csv_input.CsvReader(text, options, notice).records(), text), descriptor, RESUME_AT)
+
+
+def _from_number(all_runs: Iterator[Run], number: int) -> Iterator[Run]:
+    for run in all_runs:
+        if rest := run[bisect_left(run.numbers, number) :]:
+            yield rest
+
+
+def _encoders(
+    client: HttpClient, options: ProduceOptions, subjects: dict[str, str | None]
+) -> dict[str, "SchemaEncoder"]:
+    """Return the encoders of the key and of the value, for those that have a subject."""
+    encoders = {}
     for part, subject in subjects.items():
         if subject is not None:
             from cli.records.schema_encoding import SchemaEncoder  # noqa: PLC0415 - plain lines start sooner without it
 
-            encoder = SchemaEncoder(client, options.topic, part=part, subject=subject, noun=options.noun)
-            source = source._replace(runs=encoder.encode_all(source.runs))
-    return source
+            encoders[part] = SchemaEncoder(client, options.topic, part=part, subject=subject, noun=options.noun)
+    return encoders
 
 
-def _parser(*, key: str | None, key_separator: str | None, null_marker: str | None, input_format: str) -> Parser:
-    if input_format == "ndjson":
+def _parser(reading: InputOptions) -> Parser:
+    key, key_separator, null_marker = reading.key, reading.key_separator, reading.null_marker
+    if reading.input_format == "ndjson":
         if (key, key_separator, null_marker) != (None, None, None):
             raise click.UsageError("-k, -K and --null-marker are for plain lines: ndjson has a key in each line.")
         from cli.records.record_documents import DocumentFormat  # noqa: PLC0415 - plain lines start sooner without it
@@ -189,18 +305,18 @@ def _write_all(producer: Producer, source: Source, status_line: StatusLine, opti
                 status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
     except (Failure, KeyboardInterrupt) as ended:
         status_line.clear()
-        receipts_text = _receipts_text(receipts, options.noun, tail_resumes=source.tail_resumes)
+        receipts_text = _receipts_text(receipts, options.noun, source.resumption)
         if isinstance(ended, KeyboardInterrupt):
             raise Failure(f"interrupted; {receipts_text}", ExitCode.INTERRUPTED) from None
         raise Failure(f"{ended.message}\nkraft: {receipts_text}", ended.exit_code) from None
 
 
-def _receipts_text(receipts: Receipts, noun: str, *, tail_resumes: bool) -> str:
+def _receipts_text(receipts: Receipts, noun: str, resumption: str) -> str:
     text = f"{count(receipts.records, 'record')} acknowledged"
     if receipts.records == 0:
         return text
     text += f"; resume at {noun} {receipts.first_missing}"
-    text += f" (tail -n +{receipts.first_missing})" if tail_resumes else ""
+    text += resumption.format(receipts.first_missing)
     if receipts.after_missing > 0:
         text += f", which writes {count(receipts.after_missing, 'record')} of later {noun}s again"
     return text
@@ -219,7 +335,7 @@ def _share_read(descriptor: int) -> str:
     return f"  {min(99, 100 * os.lseek(descriptor, 0, os.SEEK_CUR) // found.st_size)}%"
 
 
-def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: float) -> None:
+def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: float, *, is_plain: bool) -> None:
     document = {
         "topic_name": topic,
         "records": receipts.records,
@@ -236,7 +352,7 @@ def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: flo
     }
     text = f"Wrote {count(receipts.records, 'record')} ({size(receipts.bytes)}) to {topic} in {seconds:.1f} s."
     if receipts.records == 0:
-        text = "Nothing to write: stdin was empty."
+        text = f"Nothing to write: {'stdin was empty' if is_plain else 'the input has no records'}."
     if invocation.quiet and not invocation.is_machine_readable:
         return
     print_document(invocation, document, [text])

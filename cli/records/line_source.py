@@ -5,7 +5,6 @@ Messages number the records from 1.
 """
 
 import os
-import re
 import select
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -13,6 +12,7 @@ from itertools import repeat
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
+from cli.records.file_kinds import PRINTED_RECORD, binary_advice
 from cli.records.line_runs import RUN_RECORDS, Line, Run, RunCutter
 from cli.records.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
@@ -21,7 +21,6 @@ READ_BYTES: Final = 1 << 20
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
 LINGER_S: Final = 0.005
 NEWLINE: Final = b"\n"
-_PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
 
 
 class Parser(Protocol):
@@ -75,9 +74,11 @@ class LineFormat(NamedTuple):
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
         """A hint at an option that the first line seems to need."""
-        if _PRINTED_RECORD.match(first):
+        if PRINTED_RECORD.match(first):
             return "the lines are records of kraft consume, kcat or a stream: --input ndjson converts them back"
-        return advice(first, delimiter, encoding)
+        if first.strip() == b"[":
+            return "the lines are pieces of a JSON array: --input json writes a record for each element"
+        return binary_advice(first) or advice(first, delimiter, encoding)
 
 
 class Splitter:

@@ -1,10 +1,12 @@
 """Has a node encode the JSON that `kraft produce --schema` reads. The first answer fixes the schema for the rest."""
 
 import base64
+import http
 from collections.abc import Iterator
 from typing import Any
 
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.records.cell_types import CellTypes, cell_types
 from cli.records.line_runs import Run, RunCutter
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
@@ -16,11 +18,24 @@ class SchemaEncoder:
     def __init__(self, client: HttpClient, topic: str, *, part: str, subject: str, noun: str) -> None:
         """An empty `subject` is that of the topic."""
         self._client = client
-        self._path = f"{CLUSTER}/topics/{segment(topic)}/records:encode"
+        self._path = f"{CLUSTER}/topics/{segment(topic)}"
         self._part = part
         self._noun = noun
         self._choice: dict[str, Any] = {"subject": subject or f"{topic}-{part}"}
         self._encode([])  # a missing subject shows before the first line is typed
+
+    def cell_types(self) -> CellTypes:
+        """Return the types that the schema gives to the cells of a CSV file."""
+        schema_id = self._choice["schema_id"]
+        try:
+            # Only the topic's route knows the schemas of a foreign registry, but it needs the right to read.
+            answer = self._client.get(f"{self._path}/schemas/{schema_id}")
+        except RequestFailure as failure:
+            if failure.status not in (http.HTTPStatus.UNAUTHORIZED, http.HTTPStatus.FORBIDDEN):
+                raise
+            answer = self._client.get(f"/schemas/ids/{schema_id}")
+            return cell_types(answer["schemaType"], answer["schema"])
+        return cell_types(answer["schema_type"], answer["schema"])
 
     def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
         """Yield the records up to the first one that does not fit, and raise Failure for that."""
@@ -46,7 +61,9 @@ class SchemaEncoder:
 
     def _encode(self, contents: list[bytes]) -> list[dict[str, str]]:
         documents = [base64.b64encode(content).decode() for content in contents]
-        answer = self._client.send("POST", self._path, {**self._choice, "documents": documents}, repeatable=True)
+        answer = self._client.send(
+            "POST", f"{self._path}/records:encode", {**self._choice, "documents": documents}, repeatable=True
+        )
         self._choice = {"schema_id": answer["schema_id"]}
         results: list[dict[str, str]] = answer["results"]
         return results

@@ -96,7 +96,7 @@ def seconds(text: str) -> float:
     return number
 
 
-def shared_options() -> list[click.Option]:
+def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
     """Create the shared options; each command needs its own objects."""
     return [
         click.Option(
@@ -134,7 +134,7 @@ def shared_options() -> list[click.Option]:
         ),
         click.Option(
             ["--format"],
-            type=click.Choice(FORMATS),
+            type=click.Choice(formats),
             default="text",
             help="How to print data.  [default: text]",
             expose_value=False,
@@ -168,8 +168,12 @@ def shared_options() -> list[click.Option]:
 class KraftCommand(click.Command):
     """A command that also takes the shared options; its help lists them last."""
 
-    def __init__(self, *arguments: Any, only_prints: bool = False, **keywords: Any) -> None:
+    def __init__(
+        self, *arguments: Any, only_prints: bool = False, formats: tuple[str, ...] = FORMATS, **keywords: Any
+    ) -> None:
         """`only_prints`: end when stdout is closed; any other command finishes its work.
+
+        `formats` are the choices of `--format`.
 
         Where a command has an option of its own with a shared one's name, the shared one stands before the command.
         """
@@ -177,7 +181,7 @@ class KraftCommand(click.Command):
         super().__init__(*arguments, **keywords)
         self.only_prints = only_prints
         own = {name for parameter in self.params for name in parameter.opts}
-        self.shared = [option for option in shared_options() if not own & {*option.opts}]
+        self.shared = [option for option in shared_options(formats) if not own & {*option.opts}]
         self.params.extend(self.shared)
 
     def invoke(self, ctx: click.Context) -> Any:

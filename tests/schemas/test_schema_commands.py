@@ -55,6 +55,21 @@ async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
     await kraft(source, "schema", "get", "--id", "1", code=3)
 
 
+async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, source, tmp_path, monkeypatch):
+    await source.register("t-value", record(("id", "long"), ("zip", "string"), ("total", ["null", "double"])))
+    await source.register("t-key", {"type": "long"})
+    await source.cluster.create("t")
+    (tmp_path / "rows").write_text("id;zip;total\n1;01234;1,5\n2;;\nx;9;1\n")
+    options = ("--input", "csv", "--key-field", "id", "--decimal", ",", "--key-schema", "--schema")
+    with (tmp_path / "rows").open() as rows:
+        monkeypatch.setattr("sys.stdin", rows)
+        failed = await kraft(source, "produce", "t", *options, code=1)
+    assert ("line 4: the key does not fit" in failed.err, "(--resume-at 4)" in failed.err) == (True, True), failed
+    printed = await kraft(source, "consume", "t", "--from-beginning", "--decode", "--format", "csv")
+    rows = [line.split(",", 4)[4] for line in printed.out.splitlines()]
+    assert ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",'] == rows
+
+
 async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraft, source, tmp_path, monkeypatch):
     save(tmp_path / "shop/money.proto", proto("message Money { double amount = 1; }"))
     text = proto(

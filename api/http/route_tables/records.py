@@ -120,7 +120,7 @@ def _webhook() -> Route:
         example={"headers": "X-Signature"},
         answers={200: records_v3.ProduceResponse},
         answer_headers=ABOUT_LEADER,
-        errors={413: _PRODUCE_ERRORS[413], 422: "the topic validates schemas, and the body or the key names none"},
+        errors={413: _PRODUCE_ERRORS[413]},
         quota=WRITES,
     )
 

@@ -1,0 +1,214 @@
+"""`kraft produce --input csv`: a JSON object for each row, with the names of the header.
+
+Only a piece of the file is in memory. Invariant: a cell stays the text that it is, unless a schema gives its column a
+type. Refuses a row whose cells do not match the header, because they may have moved into the wrong columns.
+"""
+
+import csv
+import io
+import re
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from cli.records.cell_types import CellTypes, typed_cell
+from cli.records.csv_layout import BLANKS, Row, check_for_title, choose_separator, column_names, extent, sample_rows
+from cli.records.line_runs import Line
+from cli.records.text_encoding import BYTE_ORDER_MARK
+from cli.records.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
+from cli.terminal.failure import Failure
+
+SAMPLE_LINES: Final = 100
+INDEX_NAME: Final = "column_1"
+"""The name of a first column that has none."""
+_SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
+"""The line with which a file names its separator to Excel."""
+_NUMBER: Final = re.compile(r"-?\d[\d.,]*")
+_TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CsvOptions:
+    separator: str | None
+    skip_lines: int
+    decimal: str | None
+    null_marker: str | None
+    key_field: str | None
+    value_types: CellTypes | None
+    key_types: CellTypes | None
+
+
+class _Lines:
+    """The lines of the input with their ends, which may be LF, CRLF or CR."""
+
+    def __init__(self, source: TextInput) -> None:
+        self.waiting: deque[str] = deque()
+        self.taken = 0
+        self._source = source
+        self._rest = ""
+        self._row_number, self._row_characters = 1, 0
+
+    def fill(self) -> None:
+        """Wait for the next piece of the input."""
+        lines = io.StringIO(self._rest + self._source.read(), newline="").readlines()
+        # A CR at the end of a piece may be the first half of a CRLF.
+        self._rest = lines.pop() if lines and not lines[-1].endswith("\n") and not self._source.is_over else ""
+        if len(self._rest) > RECORD_CHARACTERS_MAX:
+            raise Failure(f"line {self.taken + len(self.waiting) + 1} is longer than {RECORD_CHARACTERS_MAX >> 20} MiB")
+        self.waiting += lines
+
+    def begin_row(self) -> int:
+        """Return the number of the next line."""
+        self._row_number, self._row_characters = self.taken + 1, 0
+        return self._row_number
+
+    def __iter__(self) -> Iterator[str]:
+        return self
+
+    def __next__(self) -> str:
+        while not self.waiting:
+            if self._source.is_over:
+                raise StopIteration
+            self.fill()
+        line = self.waiting.popleft()
+        self.taken += 1
+        self._row_characters += len(line)
+        if self._row_characters > RECORD_CHARACTERS_MAX:
+            limit = f"{RECORD_CHARACTERS_MAX >> 20} MiB"
+            raise Failure(f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed?")
+        return line
+
+
+class CsvReader:
+    """Reads one input. Records have the number of the line in which their row begins."""
+
+    def __init__(self, source: TextInput, options: CsvOptions, notice: Callable[[str], None]) -> None:
+        self._source = source
+        self._options = options
+        self._notice = notice
+        self._lines = _Lines(source)
+        self._separator = ","
+        self._names: list[str] = []
+        self._has_named_index = False
+
+    def records(self) -> Records:
+        csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
+        sample = self._read_sample()
+        rows = sample_rows(sample, self._lines.taken + 1, self._separator)
+        if rows:
+            check_for_title(rows)
+        # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
+        header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if rows else ""
+        has_blanks = 0 < header_text.count(self._separator) == header_text.count(self._separator + " ")
+        header, last, width_max = None, None, 0
+        for row in self._rows(skips_blanks=has_blanks):
+            if row is None:
+                yield None
+            elif header is None:
+                header = row
+                self._take_header(header)
+            elif len(self._names) > 1 and [row.cells[0].removeprefix(BYTE_ORDER_MARK), *row.cells[1:]] == header.cells:
+                self._notice(f"line {row.number} repeats the header, and is skipped")
+            else:
+                # Some programs end each row with a separator, but not the header.
+                width_max = width_max or max(len(header.cells), len(row.cells))
+                self._check_width(row, width_max)
+                yield self._record(row)
+                last = row
+        if last is not None and _TOTAL.fullmatch(last.cells[0]):
+            self._notice(f"line {last.number} looks like a row of totals, and becomes a record like the others")
+
+    def _read_sample(self) -> list[str]:
+        """Skip the lines above the header, choose the separator, and return the first lines without taking them."""
+        lines, source, separator = self._lines, self._source, self._options.separator
+        while lines.taken < self._options.skip_lines:
+            lines.begin_row()
+            if next(lines, None) is None:
+                raise Failure(f"--skip-lines {self._options.skip_lines}: the input has only {lines.taken} lines")
+        # A pipe that pauses is judged by the lines that it has sent so far.
+        while not source.is_over and len(lines.waiting) < SAMPLE_LINES and (len(lines.waiting) < 2 or source.has_more):
+            lines.fill()
+        if lines.waiting and (declared := _SEPARATOR_LINE.fullmatch(lines.waiting[0])):
+            separator = separator or declared[1]
+            next(lines)
+        sample = list(lines.waiting)[:SAMPLE_LINES]
+        if re.match(r'\s*(\[\s*)?\{\s*"', "".join(sample)):
+            raise Failure("the input is JSON, not CSV: use --input json")
+        self._separator = separator or choose_separator(sample)
+        return sample
+
+    def _rows(self, *, skips_blanks: bool) -> Iterator[Row | None]:
+        """Yield the rows that are not empty, and None before each wait for input."""
+        lines = self._lines
+        reader = csv.reader(lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True)
+        while lines.waiting or not self._source.is_over:
+            if not lines.waiting:
+                yield None
+                lines.fill()
+                continue
+            number = lines.begin_row()
+            try:
+                cells = next(reader)
+            except csv.Error as error:
+                cause = "is never closed" if "end of data" in str(error) else "has more text after its closing quote"
+                raise Failure(f'line {number}: a cell in quotes {cause}; a quote inside such a cell is ""') from None
+            if extent(cells):
+                yield Row(number, cells)
+
+    def _take_header(self, header: Row) -> None:
+        self._names = column_names(header)
+        key_field, listed = self._options.key_field, ", ".join(filter(None, self._names))[:200]
+        if key_field is not None and key_field not in (self._names[0] or INDEX_NAME, *filter(None, self._names)):
+            raise Failure(f"--key-field {key_field}: the header in line {header.number} has only {listed}")
+        if any(map(_NUMBER.fullmatch, self._names)):
+            self._notice(f"line {header.number} is taken for the header, although it has numbers: {listed!r}")
+
+    def _check_width(self, row: Row, width_max: int) -> None:
+        cells, columns = len(row.cells), len(self._names)
+        if not columns <= cells <= width_max or (cells > columns and extent(row.cells) > columns):
+            cause = "some are missing" if cells < columns else f"a cell with {self._separator!r} in it needs quotes"
+            raise Failure(f"line {row.number} does not have the header's {columns} cells, but {cells}: {cause}")
+
+    def _record(self, row: Row) -> Line:
+        options = self._options
+        cells: dict[str, str | None] = dict(zip(self._names, row.cells, strict=False))
+        if "" in cells:
+            cells = self._without_unnamed(row, cells)
+        if options.null_marker is not None:
+            cells = {name: None if cell == options.null_marker else cell for name, cell in cells.items()}
+        key = None
+        if options.key_field is not None and (key_cell := cells.get(options.key_field)):
+            key = key_cell.encode()
+            if options.key_types is not None:
+                typed = self._typed(row, options.key_field, key_cell, options.key_types.whole)
+                key = None if typed is None or typed is msgspec.UNSET else msgspec.json.encode(typed)
+        fields: dict[str, Any] = cells
+        if (types := options.value_types) is not None:
+            pairs = ((name, self._typed(row, name, cell, types.fields.get(name))) for name, cell in cells.items())
+            fields = {name: content for name, content in pairs if content is not msgspec.UNSET}
+        return Line(row.number, key, msgspec.json.encode(fields))
+
+    def _without_unnamed(self, row: Row, cells: dict[str, str | None]) -> dict[str, str | None]:
+        """Drop the empty columns that have no name, and name the first column if it has a value."""
+        del cells[""]
+        for index, name in enumerate(self._names):
+            if name or not row.cells[index].strip(BLANKS):
+                continue
+            if index or INDEX_NAME in cells:
+                raise Failure(f"line {row.number} has a value in column {index + 1}: give it a name in the header")
+            if not self._has_named_index:
+                self._has_named_index = True
+                self._notice(f"the first column has no name, so its field is {INDEX_NAME}")
+            cells = {INDEX_NAME: row.cells[0], **cells}
+        return cells
+
+    def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str] | None) -> Any:
+        if cell is None or kinds is None:
+            return cell
+        try:
+            return typed_cell(cell, kinds, decimal=self._options.decimal, doubts_points=self._separator != ",")
+        except ValueError as error:
+            raise Failure(f"line {row.number}, column {name}: {error}") from None

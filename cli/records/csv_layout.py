@@ -1,0 +1,89 @@
+"""Finds the separator and the header of a CSV file in its first lines. Pure.
+
+Refuses what it would have to guess: two separators that fit equally well, a title above the header, and a name that
+two columns have.
+"""
+
+import csv
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from cli.terminal.failure import Failure
+
+SEPARATORS: Final = ",;\t|"
+BLANKS: Final = " \t\r\n\xa0\x1a"
+"""A cell that has nothing else is empty. Old Windows programs end a file with the last of them."""
+
+
+class Row(NamedTuple):
+    number: int
+    """The line of the file in which the row begins."""
+    cells: list[str]
+
+
+def extent(cells: Sequence[str]) -> int:
+    """Return the number of cells without the empty ones at the end, with which spreadsheets fill up their rows."""
+    count = len(cells)
+    while count and not cells[count - 1].strip(BLANKS):
+        count -= 1
+    return count
+
+
+def sample_rows(lines: Sequence[str], first_number: int, separator: str) -> list[Row]:
+    """Return the rows that are not empty. Wrong quotes are no error here, since the separator may be the wrong one."""
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
+    rows, number = [], first_number
+    for cells in reader:
+        if extent(cells):
+            rows.append(Row(number, cells))
+        number = first_number + reader.line_num
+    return rows
+
+
+def choose_separator(lines: Sequence[str]) -> str:
+    """Return the separator that gives most rows the same number of cells; a comma if the file has one column."""
+    scores: dict[str, float] = {}
+    for separator in SEPARATORS:
+        rows = sample_rows(lines, 1, separator)
+        widths = Counter(len(row.cells) for row in rows if len(row.cells) > 1)
+        if widths and (len(rows[0].cells) > 1 or widths.total() * 2 > len(rows)):
+            scores[separator] = max(widths.values()) / len(rows)
+    best = [separator for separator, score in scores.items() if score == max(scores.values())]
+    if len(best) > 1:
+        raise Failure(f"the columns may be separated by {best[0]!r} or by {best[1]!r}: say which with --separator")
+    return best[0] if best else ","
+
+
+def check_for_title(rows: Sequence[Row]) -> None:
+    """Raise Failure if the first row is not the header, which shows in later rows with values that it does not name."""
+    first, *later = rows
+    named = {index for index, cell in enumerate(first.cells) if cell.strip(BLANKS)}
+    wider = [row for row in later if any(cell.strip(BLANKS) for cell in _unnamed(row.cells, named))]
+    if not wider:
+        return
+    usual_extent = Counter(extent(row.cells) for row in wider).most_common(1)[0][0]
+    header = next(row for row in wider if extent(row.cells) >= usual_extent)
+    below = sum(row.number > header.number for row in later)
+    wider_below = sum(row.number > header.number for row in wider)
+    # A single row that is too wide is a fault of that row, and is named when its turn comes.
+    if wider_below * 2 > below or (len(named) == 1 and header is later[0]):
+        raise Failure(
+            f"line {first.number} does not name all columns of line {header.number}. If it is a title and line "
+            f"{header.number} is the header, add --skip-lines {header.number - 1}. Otherwise give each column a name, "
+            "or name the right --separator"
+        )
+
+
+def _unnamed(cells: Sequence[str], named: set[int]) -> list[str]:
+    """Return the cells that have no name, except the first: pandas and R write their index there."""
+    return [cell for index, cell in enumerate(cells) if index and index not in named]
+
+
+def column_names(header: Row) -> list[str]:
+    """Return the name of each column up to the last named one; the empty text for a column without a name."""
+    names = [cell.strip(BLANKS) for cell in header.cells[: extent(header.cells)]]
+    for name, count in Counter(names).items():
+        if name and count > 1:
+            raise Failure(f"line {header.number}: {count} columns have the name {name[:60]!r}: give each its own")
+    return names

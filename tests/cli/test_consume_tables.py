@@ -1,0 +1,69 @@
+"""`kraft consume --format csv` and `--json-values` lose nothing, and start no formula."""
+
+import csv
+import io
+
+from cli.records.record_format import ConsumedRecords
+from cli.records.table_output import RECORD_COLUMNS, CsvTable, with_json_values
+
+HEADER = ",".join(RECORD_COLUMNS)
+
+
+def fill(cluster, *values):
+    cluster.add_topic("a", 1)
+    for value in values:
+        cluster.add_record("a", 0, value, key="7")
+
+
+def records_of(*values, headers=()):
+    count = len(values)
+    return ConsumedRecords("t", 0, range(count), [5] * count, [None] * count, values, [headers] * count)
+
+
+def test_formulas_stay_text_and_numbers_are_unchanged(kraft, cluster):
+    formulas = ["=1+1", "+A1", "-2+3", "@SUM(A1)", "\t=1", " =1", "-1e", "\uff1d1"]
+    others = ["-5", "+1.5e-3", "-1.234,50", "-", 'a,"b"\r\nc', "a=1", ""]
+    fill(cluster, *formulas, *others)
+    for options, mark in (((), "'"), (("--exact-cells",), "")):
+        ended = kraft("consume", "a", "--from-beginning", "--format", "csv", *options)
+        cells = [row["value"] for row in csv.DictReader(io.StringIO(ended.out, newline=""))]
+        assert [mark + formula for formula in formulas] + [text.replace("\r", "") for text in others] == [
+            cell.replace("\r", "") for cell in cells
+        ]
+        assert bool(mark) == ("Put a ' before 8 cells" in ended.err)
+
+
+def test_fields_become_columns_and_later_fields_stay_in_the_value():
+    table, said = CsvTable(exact_cells=False, is_for_terminal=False), []
+    first = records_of(b'{"n": 1.50, "Key": "", "=x": "=y"}', b'{"n":null,"deep":{"a": [1]}}', b"text", None)
+    later = records_of(b'{"n":-5,"new":1e400}', b"\xff", b"a\0", headers=[("h", b"v")])
+    printed = table.format(with_json_values(first)) + table.format(with_json_values(later)) + table.finish(said.append)
+    headers = '"[{""name"": ""h"", ""value"": ""v""}]"'
+    assert [
+        f"{HEADER},n,value.Key,'=x,deep",
+        't,0,0,5,,,,1.50,"",\'=y,',
+        't,0,1,5,,,,,,,"{""a"":[1]}"',
+        "t,0,2,5,,text,,,,,",
+        "t,0,3,5,,,,,,,",
+        f't,0,0,5,,"{{""new"":1e400}}",{headers},-5,,,',
+        f't,0,1,5,,"{{""base64"": ""/w==""}}",{headers},,,,',
+        f't,0,2,5,,"{{""base64"": ""YQA=""}}",{headers},,,,',
+    ] == printed.decode().splitlines()
+    assert ("2 cells" in said[0], "fields of 1 record" in said[1]) == (True, True)
+
+
+def test_json_values_are_printed_as_json_on_one_line(kraft, cluster):
+    fill(cluster, '{\n  "n": 1.50\n}', "no JSON", '{"a":1} {"b":2}', '"\\ud800"')
+    ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson", "--json-values")
+    printed = [
+        line.partition('"key": "7", "value": ')[2].rpartition(', "headers"')[0] for line in ended.out.splitlines()
+    ]
+    assert ['{"n":1.50}', '"no JSON"', r'"{\"a\":1} {\"b\":2}"', r'"\"\\ud800\""'] == printed
+
+
+def test_an_empty_topic_has_a_header_and_options_without_effect_are_refused(kraft, cluster):
+    fill(cluster)
+    assert f"{HEADER}\n" == kraft("consume", "a", "--from-beginning", "--format", "csv").out
+    for options in (("--json-values",), ("--exact-cells",), ("--format", "csv", "-f", "%v")):
+        assert 2 == kraft("consume", "a", "--from-beginning", *options).code
+    assert 2 == kraft("topic", "list", "--format", "csv").code
