@@ -16,6 +16,7 @@ SETTINGS = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"
 
 VIOLATIONS = [
     ("bundle-on-top", {"cli/__init__.py": "import kraft_bundle"}),
+    ("client-alone", {"kraft_log/__init__.py": "import wire"}),
     ("layers", {"wire/__init__.py": "import broker"}),
     ("layers", {"metadata/__init__.py": "import kraft"}),
     ("layers", {"kraft/__init__.py": "import metadata"}),

@@ -17,12 +17,15 @@ from pathlib import Path
 import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
-PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "schemas", "wire"}
+PACKAGES = {"api", "archive", "broker", "cli", "kraft", "kraft_log", "logstore", "metadata", "schemas", "wire"}
 PURE_PACKAGES = {"metadata", "schemas", "wire"}
 TOP_LEVEL = PACKAGES | {
-    *(".ci", ".gitignore", "scripts", "tests", "docs"),
+    *(".ci", ".gitignore", "scripts", "tests", "docs", "examples"),
     *("pyproject.toml", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE"),
 }
+
+GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/routes.py")}
+"""They grow with the routes, and no reader has to keep them in mind."""
 
 MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
@@ -173,6 +176,8 @@ def test_only_code_counts_against_a_cap(tmp_path):
 def test_a_module_fits_in_a_head():
     def too_long() -> Iterator[str]:
         for path in committed():
+            if path in GENERATED:
+                continue
             if (path.suffix == ".py" or is_script(path)) and (lines := len(code_lines_of(path))) > MODULE_LINES_MAX:
                 yield f"{path}: {lines} lines of code, at most {MODULE_LINES_MAX}: split it, one idea a file"
 
@@ -240,7 +245,7 @@ def test_words_name_things_and_actors():
     def vague() -> Iterator[str]:
         places = defaultdict(list)
         for path in python_files():
-            if path != Path("tests/test_tidy.py"):  # it holds the list
+            if path != Path("tests/test_tidy.py") and path not in GENERATED:  # the list, and copies of the API's names
                 for number, line in enumerate(text_of(path).splitlines(), 1):
                     for word in VAGUE_WORD.findall(line):
                         advice = VAGUE_WORDS[word.lower()]

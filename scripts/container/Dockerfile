@@ -15,6 +15,7 @@ COPY archive archive
 COPY broker broker
 COPY cli cli
 COPY kraft kraft
+COPY kraft_log kraft_log
 COPY logstore logstore
 COPY metadata metadata
 COPY schemas schemas

@@ -7,40 +7,20 @@ dependencies are those that run this test, lent by one `.pth` line.
 import json
 import shutil
 import sys
-import sysconfig
 import urllib.request
 import zipfile
 from pathlib import Path
 
 import pytest
 
-from tests.packaging.wheels import PROJECT, build_wheel, pip, run
-
-PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "schemas", "wire"}
-DEPENDENCIES = sysconfig.get_path("purelib")
-
-
-def environment_with_dependencies(folder: Path) -> Path:
-    """A virtual environment that sees the dependencies, but nothing of this checkout's own editable install."""
-    run(sys.executable, "-m", "venv", "--without-pip", folder, cwd=folder.parent)
-    site_packages = next(folder.glob("lib/python3*/site-packages"))
-    (site_packages / "dependencies.pth").write_text(DEPENDENCIES + "\n")
-    return folder
-
-
-def install(environment: Path, *what: str | Path) -> None:
-    python = environment / "bin/python"
-    options = ["--no-deps", "--no-index", "--no-build-isolation", "--quiet"]
-    pip("--python", python, "install", *options, *what, cwd=environment)
-
-
-def copy_checkout(copy: Path) -> Path:
-    copy.mkdir()
-    for name in sorted(PACKAGES | {"scripts"}):
-        shutil.copytree(PROJECT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
-        shutil.copy(PROJECT / name, copy / name)
-    return copy
+from tests.packaging.wheels import (
+    PACKAGES,
+    build_wheel,
+    copy_checkout,
+    environment_with_dependencies,
+    install,
+    run,
+)
 
 
 @pytest.fixture
@@ -75,11 +55,11 @@ def project_with_the_same_package_names(folder: Path) -> Path:
     return folder
 
 
-def test_the_wheel_brings_one_top_level_name_and_all_files_also_from_the_source_archive(built, tmp_path):
+def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source_archive(built, tmp_path):
     checkout, wheel = built
     with zipfile.ZipFile(wheel) as archive:
         top_level = {name.split("/")[0] for name in archive.namelist()}
-    assert {"kraft_bundle", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"} == top_level
+    assert {"kraft_bundle", "kraft_log", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"} == top_level
     carried = set(contents(wheel))
     for package in PACKAGES:
         for file in (checkout / package).rglob("*.*"):  # the console's files too

@@ -1,11 +1,15 @@
-"""Builds wheels, and runs commands in a clean environment."""
+"""Builds and installs wheels, and runs commands in a clean environment."""
 
 import os
+import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
+PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "schemas", "wire"}
+DEPENDENCIES = sysconfig.get_path("purelib")
 
 
 def run(*command: str | Path, cwd: Path, **extra_environment: str) -> str:
@@ -29,3 +33,26 @@ def build_wheel(source: Path, into: Path, **extra_environment: str) -> Path:
     pip("wheel", *options, "-w", into, source, cwd=into.parent, **extra_environment)
     (wheel,) = into.glob("*.whl")
     return wheel
+
+
+def environment_with_dependencies(folder: Path, *more: Path) -> Path:
+    """A virtual environment that sees the dependencies, but nothing of this checkout's own editable install."""
+    run(sys.executable, "-m", "venv", "--without-pip", folder, cwd=folder.parent)
+    site_packages = next(folder.glob("lib/python3*/site-packages"))
+    (site_packages / "dependencies.pth").write_text("".join(f"{path}\n" for path in (*more, DEPENDENCIES)))
+    return folder
+
+
+def install(environment: Path, *what: str | Path) -> None:
+    python = environment / "bin/python"
+    options = ["--no-deps", "--no-index", "--no-build-isolation", "--quiet"]
+    pip("--python", python, "install", *options, *what, cwd=environment)
+
+
+def copy_checkout(copy: Path) -> Path:
+    copy.mkdir()
+    for name in sorted(PACKAGES | {"kraft_log", "scripts"}):
+        shutil.copytree(PROJECT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
+        shutil.copy(PROJECT / name, copy / name)
+    return copy

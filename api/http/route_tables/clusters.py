@@ -87,6 +87,7 @@ def _quorum() -> list[Route]:
             quorum.delete_voter,
             needs=ALTER_CLUSTER,
             name="removeKraftVoter",
+            is_repeatable=True,
             summary="Take a node's vote away; it stays a broker.",
             about="The cluster no longer keeps the number of its voters by itself. A repeat succeeds.",
             answers={200: quorum.VoterChangeData},

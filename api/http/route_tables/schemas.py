@@ -42,6 +42,7 @@ def _route(request: str, handler: Handler, needs: Needs, name: str, summary: str
     method, path = request.split()
     content = answer if isinstance(answer, dict) else {JSON: answer, REGISTRY_V1: answer}
     more = {"query": LenientQuery, **more, "errors": {422: _INVALID, **more.get("errors", {})}}
+    more["is_repeatable"] = method == "POST"  # these check or look up, or add only what is not there yet
     return Route(method, path, registry_route(handler), needs, name, summary, {200: content}, **more)
 
 

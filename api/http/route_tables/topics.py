@@ -111,6 +111,7 @@ def _configs() -> list[Route]:
             topic_configs.of_topic.alter_configs,
             needs=ALTER_TOPIC_CONFIGS,
             name="updateKafkaTopicConfigBatch",
+            is_repeatable=True,
             summary="Change several settings of a topic, all or none.",
             body=AlteredConfigs,
             example={
@@ -144,6 +145,7 @@ def _configs() -> list[Route]:
             topic_configs.of_topic.delete_config,
             needs=ALTER_TOPIC_CONFIGS,
             name="deleteKafkaTopicConfig",
+            is_repeatable=True,
             summary="Reset a setting of a topic to the brokers' default.",
             answers={204: None},
         ),

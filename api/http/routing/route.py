@@ -69,6 +69,13 @@ class Route(NamedTuple):
     """Whether a GET changes something, as other methods do."""
     is_stream: bool = False
     """Whether the answer goes on without an end: the handler itself ends it when the client's rights end."""
+    is_repeatable: bool = False
+    """Whether a POST or a DELETE does no harm if it is sent again after a lost answer."""
+
+    @property
+    def may_be_repeated(self) -> bool:
+        """Whether a client may send the request again by itself. That holds for all reads and every PUT."""
+        return self.is_repeatable or not self.is_write or self.method == "PUT"
 
     @property
     def is_write(self) -> bool:

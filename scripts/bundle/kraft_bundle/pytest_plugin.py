@@ -14,7 +14,8 @@ import pytest
 if TYPE_CHECKING:
     from _pytest.fixtures import SubRequest
 
-    from kraft_bundle.testing import Cluster, Setting
+    from kraft_log import Client
+    from kraft_log.testing import Cluster, Setting
 
     ClusterOf = Callable[["_Wanted"], Cluster]
 
@@ -97,7 +98,7 @@ def pytest_runtest_teardown() -> Generator[None, object, object]:
 
 
 def _mend() -> None:
-    if (testing := sys.modules.get("kraft_bundle.testing")) is not None:
+    if (testing := sys.modules.get("kraft_log.testing")) is not None:
         testing.mend_all()
 
 
@@ -106,7 +107,7 @@ def _kraft_clusters() -> "Iterator[ClusterOf]":
     """Return the cluster with these nodes and settings, started when it is first asked for."""
     from contextlib import ExitStack  # noqa: PLC0415 - see the module
 
-    from kraft_bundle.testing import cluster  # noqa: PLC0415 - see the module
+    from kraft_log.testing import cluster  # noqa: PLC0415 - see the module
 
     made: dict[_Wanted, Cluster] = {}
     with ExitStack() as clusters:
@@ -153,3 +154,10 @@ def kraft_topic(request: pytest.FixtureRequest, kraft_cluster: "Cluster") -> Ite
     name = kraft_cluster.create_topic(f"{test}-{uuid4().hex[:8]}")
     yield name
     kraft_cluster.delete_topic(name)
+
+
+@pytest.fixture
+def kraft_client(kraft_cluster: "Cluster") -> "Iterator[Client]":
+    """A `kraft_log.Client` of the cluster, for this test alone."""
+    with kraft_cluster.client() as client:
+        yield client

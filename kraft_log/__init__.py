@@ -1,0 +1,60 @@
+"""Kraft's client: send and read records, consume in a group, work on a queue, and call every route.
+
+    from kraft_log import Client
+
+    with Client("127.0.0.1:8082") as kraft:
+        kraft.send("orders", {"id": 1}, key="alice")
+        for record in kraft.read("orders"):
+            print(record.json())
+
+`AsyncClient` has the same methods for asyncio. Public are the names below, `kraft_log.api_types` and
+`kraft_log.testing`; docs/python.md explains them. This package imports no other package of Kraft.
+
+Each name is imported at its first use, so that a program pays only for the client that it uses.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer
+    from kraft_log.client import Batch, Client, Consumer
+    from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
+    from kraft_log.records import Job, Message, Receipt, Record
+
+__all__ = [
+    "AsyncBatch",
+    "AsyncClient",
+    "AsyncConsumer",
+    "Batch",
+    "Client",
+    "Consumer",
+    "Job",
+    "KraftError",
+    "Message",
+    "OutcomeUnknown",
+    "Progress",
+    "Receipt",
+    "Record",
+    "Refused",
+    "Reject",
+    "Retry",
+    "Unavailable",
+]
+
+_MODULES = {
+    **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer"), "async_client"),
+    **dict.fromkeys(("Batch", "Client", "Consumer"), "client"),
+    **dict.fromkeys(("Job", "Message", "Receipt", "Record"), "records"),
+}
+
+if not TYPE_CHECKING:  # a type checker would otherwise accept every misspelt name
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module 'kraft_log' has no attribute {name!r}")
+        value = globals()[name] = getattr(import_module(f"kraft_log.{_MODULES.get(name, 'errors')}"), name)
+        return value
+
+    def __dir__() -> list[str]:
+        return __all__

@@ -1,0 +1,44 @@
+"""`kraft.api`: a typed method for each route, for both clients. The methods are in `core/routes.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Self, Unpack
+
+from kraft_log.core.routes import Routes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from kraft_log.core.calls import Call, Options, T
+
+
+class _Bound(Routes):
+    def __init__(self, ask: Callable[[Call[Any], Options], Any], options: Options | None = None) -> None:
+        self._ask = ask
+        self._options = options or {}
+
+    def using(self, **options: Unpack[Options]) -> Self:
+        """Return the same methods with other options, as in `kraft.api.using(timeout_s=2).get_health()`."""
+        return type(self)(self._ask, self._options | options)
+
+
+class Api(_Bound):
+    """The routes as methods that block."""
+
+    def run_blocking(self, call: Call[T]) -> T:
+        """Make a call and return its answer."""
+        answer: T = self._ask(call, self._options)
+        return answer
+
+    _run = run_blocking
+
+
+class AsyncApi(_Bound):
+    """The routes as coroutines."""
+
+    def run_async(self, call: Call[T]) -> Coroutine[Any, Any, T]:
+        """Make a call and return its answer."""
+        answer: Coroutine[Any, Any, T] = self._ask(call, self._options)
+        return answer
+
+    _run = run_async

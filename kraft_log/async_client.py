@@ -1,0 +1,193 @@
+"""The client for asyncio. `client.py` is its twin, and has the full description of each method."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import TYPE_CHECKING, Self
+
+from kraft_log.api import AsyncApi
+from kraft_log.core.async_runtime import AsyncRuntime
+from kraft_log.core.batch import OpenBatch
+from kraft_log.core.member import Member
+from kraft_log.core.parts import Parts, topic_names
+from kraft_log.core.reader import Reader
+from kraft_log.core.settings import BaseClient
+from kraft_log.core.worker import Worker
+from kraft_log.records import Message
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+
+    from kraft_log.core.reader import Start
+    from kraft_log.core.worker import Stop
+    from kraft_log.records import Job, Receipt, Record
+
+
+class AsyncClient(BaseClient):
+    """A client of one cluster, with the methods of `Client`. It may be made before the event loop runs.
+
+    Any call may be cancelled, and the client stays usable. A cancelled send is written once or not at all.
+    """
+
+    async def __aenter__(self) -> Self:
+        """Return the client, which is closed when the block ends."""
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """See `close`."""
+        await self.close()
+
+    async def close(self) -> None:
+        """Wait for the sends that are under way, and close the connections. A later call opens new ones."""
+        await asyncio.sleep(0)  # a task that was created to send may not have begun yet
+        if (parts := self._parts_by_owner.pop((os.getpid(), asyncio.get_running_loop()), None)) is not None:
+            await parts.close()
+
+    @property
+    def _parts(self) -> Parts:
+        # A forked child keeps its parent's parts untouched: closing them would change the parent's selector too.
+        owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop())
+        parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(self._settings, AsyncRuntime()))
+        return parts
+
+    @property
+    def api(self) -> AsyncApi:
+        """A typed method for each route of the HTTP API, such as `await kraft.api.list_topics()`."""
+        return AsyncApi(lambda call, options: self._parts.session.ask(call, **options))
+
+    async def create_topic(
+        self,
+        name: str,
+        *,
+        partitions: int | None = None,
+        replicas: int | None = None,
+        configs: Mapping[str, object] | None = None,
+        exist_ok: bool = False,
+    ) -> None:
+        """Create a topic; see `Client.create_topic`."""
+        await self._parts.session.create_topic(name, partitions, replicas, configs or {}, exist_ok=exist_ok)
+
+    async def send(
+        self,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
+        timestamp: int | None = None,
+        schema: bool = False,
+    ) -> Receipt:
+        """Write a record exactly once; see `Client.send`. Concurrent sends share requests, and keep their order."""
+        return await self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema)
+
+    async def send_many(
+        self, topic: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool = False
+    ) -> int:
+        """Write each `Message` or plain value, and return their number; see `Client.send_many`."""
+        return await self._parts.producer.send_many(topic, messages, schema=schema)
+
+    def read(
+        self,
+        topic: str,
+        *,
+        start: Start = "earliest",
+        partition: int | None = None,
+        follow: bool = False,
+        schema: bool = False,
+    ) -> AsyncIterator[Record]:
+        """Yield the committed records up to the present end, or with `follow` for ever; see `Client.read`."""
+        return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+
+    def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> AsyncConsumer:
+        """Read as a member of a group, with `async with` and `async for`; see `Client.consume`."""
+        parts = self._parts
+        return AsyncConsumer(Member(parts.session, parts.writers, topic_names(topics), group, schema=schema))
+
+    def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
+        """Write the records of an `async with` block, all or none; see `Client.atomic`."""
+        return AsyncBatch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
+
+    async def work(
+        self,
+        topics: str | Sequence[str],
+        handler: Callable[[Job], Awaitable[object]],
+        *,
+        group: str,
+        concurrency: int = 1,
+        drain: bool = False,
+        stop: Stop | None = None,
+        schema: bool = False,
+    ) -> None:
+        """Await `handler` for each job of a queue, in up to `concurrency` tasks; see `Client.work`.
+
+        A handler is cancelled if its job loses its lock. Cancelling `work` cancels all handlers and gives their jobs
+        back, while the event `stop` lets them finish.
+        """
+        session, names = self._parts.session, topic_names(topics)
+        await Worker(
+            session, names, handler, group, concurrency=concurrency, drain=drain, schema=schema, stop=stop
+        ).run()
+
+
+class _Records:
+    """No async generator, since one that is cancelled while it waits has ended for good."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._reversed_page: list[Record] = []
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Record:
+        while not self._reversed_page:
+            if (page := await self._reader.next_page()) is None:
+                raise StopAsyncIteration
+            self._reversed_page = page[::-1]
+        return self._reversed_page.pop()
+
+
+class AsyncConsumer:
+    """The records of `AsyncClient.consume`. It is a member of its group for the length of its `async with` block."""
+
+    def __init__(self, member: Member) -> None:
+        """Used by the client."""
+        self._member = member
+
+    async def __aenter__(self) -> Self:
+        """Join the group."""
+        await self._member.enter()
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        """Commit the finished records and leave the group."""
+        await self._member.exit(is_clean=error_type is None)
+
+    def __aiter__(self) -> Self:
+        """Return the consumer itself, so a second loop goes on where the first has stopped."""
+        return self
+
+    async def __anext__(self) -> Record:
+        """Finish the last record, and wait for the next. A wait that is cancelled loses no record."""
+        if (record := await self._member.next_record()) is None:
+            raise StopAsyncIteration
+        return record
+
+    def stop(self) -> None:
+        """End the loop after its current record, or within a second. Any task or signal handler may call it."""
+        self._member.is_stopped = True
+
+
+class AsyncBatch(OpenBatch):
+    """The records of `AsyncClient.atomic`."""
+
+    async def __aenter__(self) -> Self:
+        """Begin an empty batch."""
+        self._begin()
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        """Write it, unless the block has raised."""
+        await self._end(is_clean=error_type is None)

@@ -1,0 +1,112 @@
+"""The runtime of asyncio, with aiohttp. It belongs to one event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any
+
+import aiohttp
+from yarl import URL
+
+from kraft_log.core.calls import Answer
+from kraft_log.core.runtime import Attempt, no_answer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+
+class _Signal(asyncio.Event):
+    async def wait(self, timeout_s: float | None = None) -> None:  # type: ignore[override]  # as `Signal` has it
+        if timeout_s is None:
+            await super().wait()
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await super().wait()
+
+
+class AsyncRuntime:
+    """Owns a session and the background tasks."""
+
+    can_await = True
+
+    def __init__(self) -> None:
+        self._session: aiohttp.ClientSession | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def exchange(self, attempt: Attempt) -> Answer:
+        """See `Runtime`. Redirects are not followed, so a login goes nowhere else."""
+        server, call = attempt.server, attempt.call
+        host = f"[{server.host}]" if ":" in server.host else server.host
+        url = URL(f"{server.scheme}://{host}:{server.port}{call.target}", encoded=True)
+        # The connection has its own, shorter limit, so that a failure to connect is known as one.
+        timeout = aiohttp.ClientTimeout(
+            total=max(attempt.answer_s, attempt.connect_s + 0.05), connect=attempt.connect_s
+        )
+        try:
+            async with self._open_session().request(
+                call.method,
+                url,
+                data=call.body,
+                headers=attempt.headers,
+                ssl=attempt.tls or True,
+                timeout=timeout,
+                allow_redirects=False,
+            ) as response:
+                headers = {name.lower(): text for name, text in response.headers.items()}
+                return Answer(response.status, headers, await response.read())
+        except aiohttp.ClientConnectorCertificateError as error:
+            raise no_answer(server, error.certificate_error, is_sent=False) from error.certificate_error
+        except aiohttp.ClientConnectorError as error:
+            raise no_answer(server, error.os_error, is_sent=False) from error.os_error
+        except aiohttp.ClientResponseError:  # its repr would show the request's headers, with the login
+            raise no_answer(server, OSError("it does not speak HTTP"), is_sent=True) from None
+        except (aiohttp.ClientError, OSError) as error:
+            raise no_answer(server, error, is_sent=not isinstance(error, aiohttp.ConnectionTimeoutError)) from error
+
+    def _open_session(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(limit=0),
+                cookie_jar=aiohttp.DummyCookieJar(),
+                skip_auto_headers=("Accept-Encoding",),
+            )
+            # aiohttp repeats a GET or DELETE whose connection broke. A repeated poll would skip the records of the
+            # lost answer, and only `retries.py` knows which requests may be repeated.
+            self._session._retry_connection = False  # noqa: SLF001 - it has no public switch
+        return self._session
+
+    async def sleep(self, seconds: float) -> None:
+        """See `Runtime`."""
+        await asyncio.sleep(seconds)
+
+    def signal(self) -> _Signal:
+        """See `Runtime`."""
+        return _Signal()
+
+    def lock(self) -> asyncio.Lock:
+        """See `Runtime`. Its waiters get it in the order of their arrival."""
+        return asyncio.Lock()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """See `Runtime`."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        # A task that is cancelled before its first step would never run its `finally`.
+        return lambda: task.get_loop().call_soon(task.cancel)
+
+    def sibling(self) -> AsyncRuntime:
+        """See `Runtime`."""
+        return AsyncRuntime()
+
+    async def close(self) -> None:
+        """Cancel the background tasks and close the connections."""
+        await asyncio.sleep(0)  # see `spawn`
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self._session is not None:
+            session, self._session = self._session, None
+            await session.close()

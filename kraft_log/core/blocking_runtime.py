@@ -1,0 +1,208 @@
+"""The runtime of threads, with `http.client`. Its coroutines block and never suspend, so `run` needs no event loop."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import os
+import select
+import socket
+import threading
+import time
+from queue import Empty, SimpleQueue
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kraft_log.core.calls import Answer
+from kraft_log.core.runtime import Attempt, no_answer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+T = TypeVar("T")
+
+IDLE_THREAD_S: Final = 60.0
+_FAILURES: Final = (OSError, http.client.HTTPException)
+
+
+def run(work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that uses a `BlockingRuntime`."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("a coroutine of the blocking client has suspended")
+
+
+class _Signal:
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    def clear(self) -> None:
+        self._event.clear()
+
+    def is_set(self) -> bool:
+        return self._event.is_set()
+
+    async def wait(self, timeout_s: float | None = None) -> None:
+        self._event.wait(timeout_s)
+
+
+class _Lock:
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+
+    async def __aenter__(self) -> None:
+        self._lock.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self._lock.release()
+
+
+class BlockingRuntime:
+    """Keeps idle connections and idle threads for the next use. Any thread may call it."""
+
+    can_await = False
+
+    def __init__(self, on_long_poll: Callable[[socket.socket, float], None] | None = None) -> None:
+        """`on_long_poll` gets the socket and the time left before the answer is read, and may raise to end the wait."""
+        self._on_long_poll = on_long_poll
+        self._idle: dict[tuple[int, str, int], list[http.client.HTTPConnection]] = {}
+        """By process and address: a reader that was made before a fork must not use its parent's connections."""
+        self._busy: list[http.client.HTTPConnection] = []
+        self._idle_threads: list[SimpleQueue[Coroutine[Any, Any, None] | None]] = []
+        self._closings_count = 0
+        """What was in use during a `release` is not kept afterwards."""
+
+    # ---- HTTP
+
+    async def exchange(self, attempt: Attempt) -> Answer:
+        """See `Runtime`."""
+        closings_count = self._closings_count
+        idle = self._idle.setdefault((os.getpid(), attempt.server.host, attempt.server.port), [])
+        connection = _take_open(idle) or _connect(attempt)
+        self._busy.append(connection)
+        try:
+            answer = self._ask(connection, attempt)
+        except BaseException as error:
+            connection.close()  # the answer may still come, and the next request must not get it
+            if isinstance(error, _FAILURES):
+                raise no_answer(attempt.server, error, is_sent=True) from error
+            raise
+        finally:
+            self._busy.remove(connection)
+        if closings_count == self._closings_count:
+            idle.append(connection)
+        else:
+            connection.close()
+        return answer
+
+    def _ask(self, connection: http.client.HTTPConnection, attempt: Attempt) -> Answer:
+        call, deadline_s = attempt.call, time.monotonic() + attempt.answer_s
+        connection.sock.settimeout(attempt.answer_s)
+        # A node that refuses a body before its end closes the connection, and its answer says why.
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            connection.request(call.method, call.target, body=call.body, headers=attempt.headers)
+        if call.wait_s and self._on_long_poll is not None:
+            self._on_long_poll(connection.sock, attempt.answer_s)
+            connection.sock.settimeout(max(0.05, deadline_s - time.monotonic()))
+        response = connection.getresponse()
+        return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, response.read())
+
+    def stop_waiting(self) -> None:
+        """Let the nodes end all long polls; an answer on its way still arrives. A signal handler may call it."""
+        for connection in self._busy[:]:
+            if (connected := connection.sock) is not None:
+                with contextlib.suppress(OSError):
+                    socket.socket.shutdown(connected, socket.SHUT_WR)  # that of a TLS socket would end its decryption
+
+    # ---- threads
+
+    async def sleep(self, seconds: float) -> None:
+        """See `Runtime`."""
+        time.sleep(seconds)  # noqa: ASYNC251 - this runtime blocks
+
+    def signal(self) -> _Signal:
+        """See `Runtime`."""
+        return _Signal()
+
+    def lock(self) -> _Lock:
+        """See `Runtime`."""
+        return _Lock()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """See `Runtime`."""
+        try:
+            self._idle_threads.pop().put(work)
+        except IndexError:
+            threading.Thread(target=self._serve, args=(work, self._closings_count), name="kraft", daemon=True).start()
+        return lambda: None
+
+    def _serve(self, work: Coroutine[Any, Any, None] | None, closings_count: int) -> None:
+        inbox: SimpleQueue[Coroutine[Any, Any, None] | None] = SimpleQueue()
+        while work is not None:
+            run(work)
+            self._idle_threads.append(inbox)
+            try:
+                work = inbox.get(timeout=IDLE_THREAD_S if closings_count == self._closings_count else 0)
+            except Empty:
+                try:
+                    self._idle_threads.remove(inbox)
+                except ValueError:  # `spawn` has just taken this thread
+                    work = inbox.get()
+                else:
+                    return
+
+    def sibling(self) -> BlockingRuntime:
+        """See `Runtime`."""
+        return BlockingRuntime()
+
+    async def close(self) -> None:
+        """See `Runtime`."""
+        self.release()
+
+    def release(self) -> None:
+        """Close the idle connections and end the idle threads. It takes no lock, so a forked child may call it."""
+        self._closings_count += 1
+        for idle in list(self._idle.values()):
+            with contextlib.suppress(IndexError):
+                while True:
+                    idle.pop().close()
+        with contextlib.suppress(IndexError):
+            while True:
+                self._idle_threads.pop().put(None)
+
+
+def _take_open(idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnection | None:
+    with contextlib.suppress(IndexError):
+        while _is_closed_by_peer(connection := idle.pop()):
+            connection.close()
+        return connection
+    return None
+
+
+def _is_closed_by_peer(connection: http.client.HTTPConnection) -> bool:
+    """Whether the node has closed this idle connection, which is readable then."""
+    if connection.sock is None:
+        return True
+    poll = select.poll()  # `select.select` fails for descriptors above 1023, which a server process has
+    poll.register(connection.sock, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def _connect(attempt: Attempt) -> http.client.HTTPConnection:
+    host, port = attempt.server.host, attempt.server.port
+    connection = (
+        http.client.HTTPConnection(host, port, timeout=attempt.connect_s)
+        if attempt.tls is None
+        else http.client.HTTPSConnection(host, port, timeout=attempt.connect_s, context=attempt.tls)
+    )
+    try:
+        connection.connect()
+    except _FAILURES as error:
+        connection.close()
+        raise no_answer(attempt.server, error, is_sent=False) from error
+    return connection

@@ -1,0 +1,36 @@
+"""The state of a client in one process, and for asyncio in one event loop."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kraft_log.core.producer import Producer
+from kraft_log.core.session import Session
+from kraft_log.core.writers import Writers
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kraft_log.core.runtime import Runtime
+    from kraft_log.core.settings import Settings
+
+
+class Parts:
+    """A forked child makes its own, because connections, locks and a producer's sequences can't be shared."""
+
+    def __init__(self, settings: Settings, runtime: Runtime) -> None:
+        self.session = Session(settings, runtime)
+        self.producer = Producer(self.session)
+        self.writers = Writers(self.session)
+
+    async def close(self) -> None:
+        """Wait for the sends that are under way, and close the connections."""
+        try:
+            await self.producer.wait_until_idle()
+        finally:
+            await self.session.runtime.close()
+
+
+def topic_names(topics: str | Sequence[str]) -> Sequence[str]:
+    """One name or several."""
+    return [topics] if isinstance(topics, str) else topics

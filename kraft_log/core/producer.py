@@ -1,0 +1,233 @@
+"""`send` and `send_many`: chooses the partitions of messages, and hands them to the lanes of these partitions.
+
+Invariant: concurrent sends reach their lanes in the order in which they began, also while the topic is looked up.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections import defaultdict
+from collections.abc import AsyncIterable, Iterable, Mapping
+from typing import TYPE_CHECKING, Final
+
+from kraft_log.core.lane import REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX, Identities, Lane, Parcel, Row
+from kraft_log.core.partitions import partition_for_key
+from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
+from kraft_log.records import Message, Receipt, to_bytes, to_document, to_headers
+
+if TYPE_CHECKING:
+    from kraft_log.core.session import Session
+
+WAITING_BYTES_MAX: Final = 32 * 2**20
+"""While so much waits for partitions that do not answer, further sends to them fail at once."""
+GATHERING_S: Final = 0.1
+"""`send_many` writes what it has gathered when a message arrives so much later than the first."""
+
+
+def to_row(message: Message, *, schema: bool) -> Row:
+    """Convert a message; raises TypeError or ValueError."""
+    for name, number in (("partition", message.partition), ("timestamp", message.timestamp)):
+        if number is not None and (type(number) is not int or not 0 <= number < 2**63):
+            raise ValueError(f"{name} must be a whole number from 0, not {number!r}")
+    value = to_document(message.value) if schema else to_bytes(message.value)
+    return Row(value, to_bytes(message.key), to_headers(message.headers), message.timestamp)
+
+
+class _Topic:
+    def __init__(self, session: Session, identities: Identities, name: str) -> None:
+        self.name = name
+        self.look_up = session.runtime.lock()
+        self.looking_up: list[object] = []
+        """An entry for each send that holds or waits for `look_up`."""
+        self.lanes: dict[int, Lane] = {}
+        self._session = session
+        self._identities = identities
+        self._turn = random.randrange(2**16)  # noqa: S311 - so that short programs do not all write to partition 0
+
+    def lane(self, partition: int) -> Lane:
+        lanes = self.lanes
+        if partition in lanes:
+            return lanes[partition]
+        return lanes.setdefault(partition, Lane(self._session, self._identities, self.name, partition))
+
+    def any_partition(self, count: int) -> int:
+        """Choose for records without a key: they join the request that is forming, else the next partition's."""
+        lane = self.lane(self._turn % count)
+        if 0 < lane.waiting_bytes < REQUEST_BYTES_MAX and not lane.is_stalled:
+            return lane.partition
+        for _ in range(count):
+            self._turn += 1
+            if not (lane := self.lane(self._turn % count)).is_stalled:
+                break
+        return lane.partition
+
+
+class Producer:
+    """Any thread may call it."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._identities = Identities(session)
+        self._topics: dict[str, _Topic] = {}
+
+    async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
+        """See `Client.send`."""
+        row, deadline_s = to_row(message, schema=schema), time.monotonic() + self._session.timeout_s
+        topic = self._topic(name)
+        count = await self._size(topic, deadline_s)
+        partition = message.partition
+        if partition is None:
+            partition = topic.any_partition(count) if row.key is None else partition_for_key(row.key, count)
+        parcel = self._add(topic.lane(partition), [row], row.size, deadline_s, schema=schema)
+        try:
+            await parcel.ended.wait()
+        except BaseException:
+            parcel.is_withdrawn = True
+            raise
+        if parcel.error is not None:
+            raise parcel.error
+        return Receipt(name, partition, parcel.first_offset)
+
+    async def send_many(self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool) -> int:
+        """See `Client.send_many`."""
+        if isinstance(messages, str | bytes | bytearray | Mapping):
+            raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
+        run = _Run(self, self._topic(name), schema=schema)
+        try:
+            if isinstance(messages, AsyncIterable):
+                async for message in messages:
+                    if run.add(message):
+                        await run.write()
+            else:
+                for message in messages:
+                    if run.add(message):
+                        await run.write()
+        except Exception as error:
+            if not run.has_failed:  # the source has raised it: what it has yielded before is written
+                await run.write()
+                error.add_note(f"send_many has written the {run.written_count} messages before this error")
+                if isinstance(error, KraftError):
+                    error.progress = Progress(run.written_count)
+            raise
+        await run.write()
+        return run.written_count
+
+    async def write_rows(
+        self, topic: _Topic, rows: list[Row], named: Mapping[int, int], size: int, *, schema: bool
+    ) -> list[tuple[Parcel, list[int]]]:
+        """Write to all partitions at once; returns each parcel with the indexes of its rows."""
+        deadline_s = time.monotonic() + self._session.timeout_s
+        count = await self._size(topic, deadline_s)
+        keyless = topic.any_partition(count)
+        indexes: defaultdict[int, list[int]] = defaultdict(list)
+        for index, row in enumerate(rows):
+            by_key = keyless if row.key is None else partition_for_key(row.key, count)
+            indexes[named.get(index, by_key)].append(index)
+        parcels = []
+        try:
+            for partition, own in indexes.items():
+                own_rows, own_size = [rows[index] for index in own], size * len(own) // len(rows)
+                parcels.append((self._add(topic.lane(partition), own_rows, own_size, deadline_s, schema=schema), own))
+            for parcel, _ in parcels:
+                await parcel.ended.wait()
+        except BaseException:
+            for parcel, _ in parcels:
+                parcel.is_withdrawn = True
+            raise
+        return parcels
+
+    async def wait_until_idle(self) -> None:
+        """Wait until every send that has begun has its outcome."""
+        for topic in list(self._topics.values()):
+            async with topic.look_up:
+                lanes = list(topic.lanes.values())
+            for lane in lanes:
+                await lane.wait_until_idle()
+
+    def _topic(self, name: str) -> _Topic:
+        return self._topics.get(name) or self._topics.setdefault(name, _Topic(self._session, self._identities, name))
+
+    async def _size(self, topic: _Topic, deadline_s: float) -> int:
+        if not topic.looking_up and (count := self._session.known_size(topic.name)) is not None:
+            return count
+        topic.looking_up.append(None)
+        try:
+            async with topic.look_up:
+                left_s = deadline_s - time.monotonic()
+                if left_s <= 0:
+                    raise Unavailable(f"no node has described topic {topic.name!r} in time")
+                return await self._session.size(topic.name, timeout_s=left_s)
+        finally:
+            topic.looking_up.pop()
+
+    def _add(self, lane: Lane, rows: list[Row], size: int, deadline_s: float, *, schema: bool) -> Parcel:
+        parcel = Parcel(rows, size, deadline_s, schema, self._session.runtime.signal())
+        if lane.is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
+            parcel.error = Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records wait for the cluster already")
+            parcel.ended.set()
+        else:
+            lane.add(parcel)
+        return parcel
+
+    def _waiting_bytes(self) -> int:
+        return sum(lane.waiting_bytes for topic in list(self._topics.values()) for lane in list(topic.lanes.values()))
+
+
+class _Run:
+    """One `send_many`. It holds the messages of one request at most, and stops at the first failure."""
+
+    def __init__(self, producer: Producer, topic: _Topic, *, schema: bool) -> None:
+        self.written_count = 0
+        self.has_failed = False
+        self._producer = producer
+        self._topic = topic
+        self._schema = schema
+        self._rows: list[Row] = []
+        self._named: dict[int, int] = {}
+        """The partitions that messages name themselves, by index."""
+        self._size = 0
+        self._due_s = 0.0
+
+    def add(self, message: object) -> bool:
+        """Take a message or a plain value; returns whether it is time to write."""
+        if isinstance(message, Message):
+            row = to_row(message, schema=self._schema)
+            if message.partition is not None:
+                self._named[len(self._rows)] = message.partition
+        else:
+            row = Row(to_document(message) if self._schema else to_bytes(message))
+        now_s = time.monotonic()
+        self._due_s = self._due_s or now_s + GATHERING_S
+        self._rows.append(row)
+        self._size += row.size
+        return self._size >= REQUEST_BYTES_MAX or len(self._rows) >= REQUEST_RECORDS_MAX or now_s >= self._due_s
+
+    async def write(self) -> None:
+        """Write what has been added; raises KraftError with its progress."""
+        rows, named, size, first = self._rows, self._named, self._size, self.written_count
+        self._rows, self._named, self._size, self._due_s = [], {}, 0, 0.0
+        if not rows:
+            return
+        self.has_failed = True
+        try:
+            parcels = await self._producer.write_rows(self._topic, rows, named, size, schema=self._schema)
+        except KraftError as error:
+            error.progress = Progress(first)
+            raise
+        if errors := [parcel.error for parcel, _ in parcels if parcel.error is not None]:
+            worst = next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
+            progress = _progress(parcels, first)
+            worst.add_note(f"send_many has written the first {progress.written_count} messages: see error.progress")
+            if isinstance(worst, KraftError):
+                worst.progress = progress
+            raise worst
+        self.written_count += len(rows)
+        self.has_failed = False
+
+
+def _progress(parcels: list[tuple[Parcel, list[int]]], first: int) -> Progress:
+    missing = min(own[parcel.written_count] for parcel, own in parcels if parcel.error is not None)
+    later = [index for parcel, own in parcels for index in own[: parcel.written_count] if index > missing]
+    doubtful = [index for parcel, own in parcels for index in own[parcel.written_count :][: parcel.doubtful_count]]
+    return Progress(first + missing, *(tuple(sorted(first + index for index in some)) for some in (later, doubtful)))

@@ -1,0 +1,252 @@
+"""`read`: the committed records of a topic, page by page, without a group. Also parses the records of JSON answers.
+
+Invariant: the records of a partition come in their order, and none is skipped without an error.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+
+import msgspec
+from msgspec import Raw, Struct
+
+from kraft_log.core.calls import MSGPACK
+from kraft_log.core.retries import PAUSE_S
+from kraft_log.core.session import CALLS, TOPIC_AGE_S
+from kraft_log.errors import Refused, Unavailable
+from kraft_log.records import Header, Record
+
+if TYPE_CHECKING:
+    import datetime as dt
+
+    from kraft_log.api_types import ConsumeRequest
+    from kraft_log.core.session import Session
+
+Start: TypeAlias = 'Literal["earliest", "latest"] | int | dt.datetime | Mapping[int, int]'
+
+PAGE_BYTES: Final = 2**20
+PAGE_RECORDS: Final = 10_000
+OUT_OF_RANGE: Final = 41601
+TRY_AGAIN: Final = 50003
+
+
+class Data(Struct, gc=False):
+    """A key or value in JSON."""
+
+    type: str
+    data: Raw
+
+
+class JsonRecord(Struct, gc=False):
+    """A record in JSON."""
+
+    partition_id: int
+    offset: int
+    timestamp: int
+    headers: tuple[Header, ...]
+    key: Data | None
+    value: Data | None
+
+    def record(self, topic: str) -> Record:
+        """Return it with bytes."""
+        return Record(
+            topic=topic,
+            partition=self.partition_id,
+            offset=self.offset,
+            timestamp=self.timestamp,
+            key=content_of(self.key),
+            value=content_of(self.value),
+            all_headers=self.headers,
+        )
+
+
+class JsonPartition(Struct):
+    """The records of a partition in JSON, or its error."""
+
+    partition_id: int
+    topic_name: str = ""
+    records: list[JsonRecord] = []
+    next_offset: int = -1
+    last_stable_offset: int = -1
+    error_code: int | None = None
+    message: str = ""
+
+
+class _JsonPartitions(Struct):
+    partition_data_list: list[JsonPartition]
+
+
+class _PackedPage(Struct):
+    records: list[Record]
+    next_offset: int
+
+
+_decode_text: Final = msgspec.json.Decoder(str).decode
+_decode_base64: Final = msgspec.json.Decoder(bytes).decode
+_decode_partitions: Final = msgspec.json.Decoder(_JsonPartitions).decode
+_decode_page: Final = msgspec.msgpack.Decoder(_PackedPage).decode
+
+
+def content_of(data: Data | None) -> bytes | None:
+    """The stored bytes, or the JSON that a schema has decoded from them."""
+    if data is None:
+        return None
+    if data.type == "STRING":
+        return _decode_text(data.data).encode()
+    return _decode_base64(data.data) if data.type == "BINARY" else bytes(data.data)
+
+
+def partitions_in(body: bytes) -> list[JsonPartition]:
+    """Parse the answer of a read of several partitions."""
+    return _decode_partitions(body).partition_data_list
+
+
+class Reader:
+    """Notes where the partitions begin and end when the first page is asked for."""
+
+    def __init__(
+        self, session: Session, topic: str, start: Start, partition: int | None, *, follow: bool, schema: bool
+    ) -> None:
+        if (
+            start not in ("earliest", "latest")
+            and not isinstance(start, int | Mapping)
+            and not hasattr(start, "timestamp")
+        ):
+            raise ValueError(f"start must be 'earliest', 'latest', a datetime, an offset or offsets, not {start!r}")
+        self._session = session
+        self._topic = topic
+        self._start = start
+        self._only = partition
+        self._follows = follow
+        self._schema = schema
+        self._has_begun = False
+        self._positions: dict[int, int] = {}
+        self._ends: dict[int, int] = {}
+        self._unread: set[int] = set()
+        """Partitions that start at their oldest record, wherever retention has moved that by their first page."""
+        self._behind: deque[int] = deque()
+        self._failing_since_s: dict[int, float] = {}
+
+    async def next_page(self) -> list[Record] | None:
+        """Return the next records, possibly none; None at the end."""
+        if not self._has_begun:
+            await self._begin()
+        try:
+            if self._behind:
+                return await self._read_behind()
+            return await self._read_new() if self._follows else None
+        except Refused as error:
+            partition = error.details.get("partition_id", self._behind[0] if self._behind else -1)
+            if error.code != OUT_OF_RANGE or partition not in self._unread:
+                raise
+            self._positions[partition] = error.details["earliest_offset"]
+            return []
+
+    async def _begin(self) -> None:
+        start = self._start
+        request: ConsumeRequest = {"max_poll_records": 1, "fetch_max_bytes": 1}
+        if start == "earliest":
+            request["from_beginning"] = True
+        elif isinstance(start, Mapping) and start:
+            request["offsets"] = [{"partition_id": partition, "offset": offset} for partition, offset in start.items()]
+        elif isinstance(start, int):
+            if self._only is None and await self._session.size(self._topic) > 1:
+                raise ValueError("an offset belongs to one partition: name it, or give start={partition: offset}")
+            request["offsets"] = [{"partition_id": self._only or 0, "offset": start}]
+        elif isinstance(start, Mapping):
+            raise ValueError("start names no partition")
+        elif not isinstance(start, str):
+            request["timestamp"] = max(0, round(start.timestamp() * 1000))
+        while not self._are_readable(parts := await self._consume(request, 0)):
+            await self._session.runtime.sleep(PAUSE_S)
+        for part in parts:
+            self._positions[part.partition_id] = part.records[0].offset if part.records else part.next_offset
+            self._ends[part.partition_id] = part.last_stable_offset
+        self._unread = set(self._positions) if start == "earliest" else set()
+        if not self._follows:
+            self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
+        self._has_begun = True
+
+    async def _read_behind(self) -> list[Record]:
+        """Read a page of the next partition that has not reached its end."""
+        partition = self._behind[0]
+        position, end = self._positions[partition], self._ends[partition]
+        if self._schema:
+            [part] = await self._consume(_request_from({partition: position}), 0)
+            records, following = [record.record(self._topic) for record in part.records], part.next_offset
+        else:
+            call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=PAGE_BYTES)
+            page = _decode_page(
+                (await self._session.request(call._replace(accept=MSGPACK), (self._topic, partition))).body
+            )
+            records, following = page.records, page.next_offset
+            for record in records:
+                record.topic = self._topic
+        if following <= position < end:  # a new leader has not learnt yet how much is committed
+            self._note_failure(partition, f"partition {self._topic}-{partition} does not reach offset {end} any more")
+            await self._session.runtime.sleep(PAUSE_S)
+            return []
+        self._advance(partition, following)
+        self._behind.popleft()
+        if following < end:
+            self._behind.append(partition)
+        return records if following <= end else [record for record in records if record.offset < end]
+
+    async def _read_new(self) -> list[Record]:
+        """Wait for records of any partition, also of those that the topic has got since the start."""
+        if self._only is None and not isinstance(self._start, int | Mapping):
+            for partition in range(len(self._positions), await self._session.size(self._topic)):
+                self._positions[partition] = 0
+                self._unread.add(partition)
+        parts = await self._consume(_request_from(self._positions), int(TOPIC_AGE_S * 1000))
+        is_complete = self._are_readable(parts)
+        for part in parts:
+            if part.error_code is None:
+                self._advance(part.partition_id, part.next_offset)
+        records = [record.record(self._topic) for part in parts for record in part.records]
+        if not records and not is_complete:
+            await self._session.runtime.sleep(PAUSE_S)
+        return records
+
+    async def _consume(self, request: ConsumeRequest, wait_ms: int) -> list[JsonPartition]:
+        partition: int | Literal["-"] = "-" if self._only is None else self._only
+        call = CALLS.consume_records(
+            self._topic, partition, request, timeout=wait_ms, format="schema" if self._schema else None
+        )
+        return partitions_in((await self._session.request(call._replace(is_write=False))).body)
+
+    def _advance(self, partition: int, offset: int) -> None:
+        self._positions[partition] = offset
+        self._unread.discard(partition)
+        self._failing_since_s.pop(partition, None)
+
+    def _are_readable(self, parts: list[JsonPartition]) -> bool:
+        """Whether no partition has failed. Raises if one is damaged, or has failed for as long as the timeout."""
+        for part in parts:
+            if part.error_code is None:
+                self._failing_since_s.pop(part.partition_id, None)
+            elif part.error_code == TRY_AGAIN:
+                self._note_failure(part.partition_id, part.message)
+            else:
+                error = Refused(
+                    part.message, part.error_code // 100, {"error_code": part.error_code, "message": part.message}
+                )
+                error.details.update({"partition_id": part.partition_id, "next_offset": part.next_offset})
+                raise error
+        return not self._failing_since_s
+
+    def _note_failure(self, partition: int, message: str) -> None:
+        now_s = time.monotonic()
+        if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
+            raise Unavailable(message)
+
+
+def _request_from(positions: Mapping[int, int]) -> ConsumeRequest:
+    return {
+        "offsets": [{"partition_id": partition, "offset": offset} for partition, offset in positions.items()],
+        "max_poll_records": PAGE_RECORDS,
+        "fetch_max_bytes": PAGE_BYTES,
+    }

@@ -1,0 +1,126 @@
+"""Sends a request to one node after another, as `retries.py` decides."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
+
+from kraft_log.core.calls import JSON
+from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.runtime import Address, Attempt
+from kraft_log.errors import Refused
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.runtime import Runtime
+
+AVOIDED_S: Final = 30.0
+
+S = TypeVar("S", bound=Address)
+S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
+
+
+class Credentials(Protocol[S_contra]):
+    """How the client proves who it is, and whom it trusts."""
+
+    def authorization(self, server: S_contra) -> str | None:
+        """The value of the header `Authorization`."""
+
+    def tls_context(self, server: S_contra) -> ssl.SSLContext:
+        """The context for an HTTPS listener."""
+
+
+class Requester(Generic[S]):
+    """Stays with the first of `servers` until that one fails. Any thread may call it."""
+
+    def __init__(self, runtime: Runtime, servers: Sequence[S], credentials: Credentials[S], timeout_s: float) -> None:
+        assert servers, "no server to try"
+        self.runtime = runtime
+        self.servers = list(servers)
+        """In the order in which they are tried. The list is replaced and not changed, so that it needs no lock."""
+        self.timeout_s = timeout_s
+        self.user_agent: str | None = None
+        self.has_connected = False
+        self._credentials = credentials
+        self._silent_s: dict[tuple[str, int], float] = {}
+
+    async def request(self, call: Call[Any], options: Options, preferred: S | None = None) -> Answer:
+        """Return a successful answer, or raise KraftError. `preferred` is asked first."""
+        count = len(self.servers)
+        attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=time.monotonic())
+        server = preferred or self.servers[0]
+        while True:
+            try:
+                answer = await self.runtime.exchange(self._attempt(server, call, options, attempts))
+            except NoAnswerError as silence:
+                self.put_last(server)
+                self._silent_s[server.host, server.port] = time.monotonic()
+                following = attempts.on_silence(silence, time.monotonic())
+            else:
+                if answer.status < 300:
+                    self.has_connected = True
+                    return answer
+                following = attempts.on_refusal(answer, time.monotonic())
+            if following.changes_node:
+                self.put_last(server)
+                server = self.servers[0]
+            if following.pause_s:
+                await self.runtime.sleep(following.pause_s)
+
+    async def ask(self, call: Call[T], options: Options) -> T:
+        """As `request`, with the answer as `read_answer` returns it."""
+        return await read_answer(lambda page: self.request(page, options), call, options)
+
+    def was_silent_lately(self, server: S) -> bool:
+        """Whether an attempt at this server has ended without an answer, not long ago."""
+        return time.monotonic() < self._silent_s.get((server.host, server.port), -AVOIDED_S) + AVOIDED_S
+
+    def put_last(self, server: S) -> None:
+        """Try the other servers before this one."""
+        servers = self.servers
+        if server in servers:
+            self.servers = [*(other for other in servers if other != server), server]
+
+    def _attempt(self, server: S, call: Call[Any], options: Options, attempts: Attempts) -> Attempt:
+        headers = {"Accept": call.accept}
+        if call.body is not None:
+            headers["Content-Type"] = call.content_type
+        if self.user_agent is not None:
+            headers["User-Agent"] = self.user_agent
+        if (authorization := self._credentials.authorization(server)) is not None:
+            headers["Authorization"] = authorization
+        headers.update(options.get("headers", {}))
+        tls = self._credentials.tls_context(server) if server.scheme == "https" else None
+        now_s = time.monotonic()
+        return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s))
+
+
+async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Call[T], options: Options) -> T:
+    """Return the answer as its route declares it: a document with all its pages, or bytes."""
+    answer = await request(call)
+    result: Any = _document(answer) if call.accept.endswith(("/json", "+json")) else answer.body
+    while not options.get("first_page") and (target := _next_page(result)):
+        page = _document(await request(call._replace(target=target)))
+        result["data"] += page["data"]
+        result["metadata"]["next"] = page["metadata"]["next"]
+    typed: T = result
+    return typed
+
+
+def _document(answer: Answer) -> Any:
+    try:
+        return answer.document()
+    except ValueError:
+        kind = answer.headers.get("content-type", "no type")
+        raise Refused(f"the answer is {kind}, not {JSON}: is this the HTTP listener of a node?") from None
+
+
+def _next_page(document: object) -> str | None:
+    """The link's path and query. Its host is ignored, since a login goes only to the servers that the client knows."""
+    if not isinstance(document, dict) or "data" not in document:
+        return None
+    link: str | None = (document.get("metadata") or {}).get("next")
+    return "/" + link.split("://", 1)[1].partition("/")[2] if link and "://" in link else link

@@ -1,0 +1,1764 @@
+"""A method for each route, which builds its call.
+
+Generated from api/http/route_tables/ by `scripts/check --fix`: do not edit.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal
+
+from kraft_log.core.calls import Call, build, route, segment
+
+if TYPE_CHECKING:
+    from kraft_log import api_types
+
+
+class Routes:
+    """docs/routes.md lists the routes, and /docs of a node describes them."""
+
+    @route
+    def abort_hanging_transaction(
+        self, topic: str, partition: int, body: api_types.OrphanToAbort
+    ) -> Call[api_types.AbortedOrphanData]:
+        """Abort a transaction in one partition, if no coordinator has it.
+
+        Refused with 503 while any coordinator can't be asked: it may have committed the transaction.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/hanging-transactions:abort",
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def abort_transaction(self, transactional_id: str) -> Call[api_types.TransactionData]:
+        """Abort the ongoing transaction, as its timeout would.
+
+        The state `PrepareAbort` in the answer means that it is decided, and some markers are still due.
+        """
+        return build(f"POST /v3/clusters/-/transactions/{segment(transactional_id)}/abort", is_repeatable=False)
+
+    @route
+    def acknowledge_share_group_records(
+        self, group: str, body: api_types.AcknowledgeRequest
+    ) -> Call[api_types.AcknowledgeResponse]:
+        """Accept, release or reject acquired records, or renew their locks.
+
+        Each receipt has its own outcome. The request can be repeated, at any node.
+        """
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/records:acknowledge", body=body)
+
+    @route
+    def acquire_share_group_records(
+        self,
+        group: str,
+        body: api_types.AcquireRequest,
+        *,
+        format: Literal["auto", "binary", "json", "schema", "string"] | None = None,
+    ) -> Call[api_types.AcquiredRecords]:
+        """Lock the next records of a queue for this worker.
+
+        The first acquire creates the group and the topic `dlq.GROUP` for its dead letters. A record that is not
+        acknowledged while it is locked goes to another worker.
+        """
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/records:acquire",
+            {"format": format},
+            body=body,
+            is_repeatable=False,
+            wait_s=body.get("timeout", 0) / 1000,
+        )
+
+    @route
+    def add_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
+        """Make a running node a voter.
+
+        The cluster no longer keeps the number of its voters by itself. A repeat succeeds.
+        """
+        return build(f"PUT /v3/clusters/-/quorum/voters/{segment(broker_id)}")
+
+    @route
+    def adopt_stored_topics(self, body: api_types.Adoption) -> Call[api_types.AdoptionData]:
+        """Create the uncompacted topics of a lost cluster from its store, without copying records.
+
+        The first step of `kraft restore --take-over`. It changes nothing in the store.
+        """
+        return build("POST /v3/clusters/-/remote-storage:adopt", body=body, is_repeatable=False)
+
+    @route
+    def assign_consumer_instance(self, group: str, instance: str, body: api_types.InstancePartitions) -> Call[None]:
+        """Choose the partitions that an instance reads, without the group."""
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/assignments", body=body)
+
+    @route
+    def batch_create_acls(self, body: api_types.NewAcls) -> Call[None]:
+        """Create several ACLs, up to 10,000.
+
+        They are stored 1,000 at a time: after an error, send them again.
+        """
+        return build("POST /v3/clusters/-/acls:batch", body=body)
+
+    @route
+    def check_acls(
+        self,
+        *,
+        principal: str,
+        operation: str,
+        resource_type: str | None = None,
+        resource_name: str | None = None,
+        host: str | None = None,
+    ) -> Call[api_types.AclDecision]:
+        """Check whether the ACLs let a user do something, and which of them decides."""
+        return build(
+            "GET /v3/clusters/-/acls:check",
+            {
+                "principal": principal,
+                "operation": operation,
+                "resource_type": resource_type,
+                "resource_name": resource_name,
+                "host": host,
+            },
+        )
+
+    @route
+    def check_compatibility(
+        self, subject: str, body: api_types.CheckSchemaRequest, *, verbose: bool | None = None
+    ) -> Call[api_types.CompatibilityCheck]:
+        """Check a schema as its registration would."""
+        return build(f"POST /compatibility/subjects/{segment(subject)}/versions", {"verbose": verbose}, body=body)
+
+    @route
+    def check_compatibility_with_version(
+        self, subject: str, version: int | str, body: api_types.CheckSchemaRequest, *, verbose: bool | None = None
+    ) -> Call[api_types.CompatibilityCheck]:
+        """Check a schema against one version."""
+        return build(
+            f"POST /compatibility/subjects/{segment(subject)}/versions/{segment(version)}",
+            {"verbose": verbose},
+            body=body,
+        )
+
+    @route
+    def commit_consumer_group_offsets(
+        self, group: str, body: api_types.GroupOffsetCommit
+    ) -> Call[api_types.ConsumerGroupOffsetDataList]:
+        """Commit offsets for a group without members.
+
+        All offsets are committed, or none. A group that does not exist is created.
+        """
+        return build(f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:commit", body=body)
+
+    @route
+    def commit_consumer_instance_offsets(
+        self, group: str, instance: str, body: api_types.InstanceOffsets | None = None
+    ) -> Call[None]:
+        """Commit the records that an instance has processed.
+
+        `offset` is that of the last processed record, so the group continues at the next one. Without a body all
+        records are committed that the instance has returned.
+        """
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
+
+    @route
+    def commit_named_group_offsets(self, body: api_types.NamedOffsetCommit) -> Call[None]:
+        """Do `offsets:commit` for the group that the body names, whose name may be empty or very long."""
+        return build("POST /v3/clusters/-/consumer-groups:commit", body=body)
+
+    @route
+    def confirm_places(self) -> Call[api_types.ConfirmationData]:
+        """Confirm that a cluster whose directories have moved is no copy, so that it uses its store again.
+
+        This is `kraft cluster confirm`. A copy that is confirmed can delete the records of its original.
+        """
+        return build("POST /v3/clusters/-/remote-storage:confirm")
+
+    @route
+    def consume_records(
+        self,
+        topic: str,
+        partition: int | Literal["-"],
+        body: api_types.ConsumeRequest | None = None,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        timeout: int | None = None,
+        format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        max_value_bytes: int | None = None,
+    ) -> Call[api_types.ConsumeResponse]:
+        """Read records of several partitions.
+
+        Partition `-` is all of them. Without a start the answer only has the offsets where they end.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:consume",
+            {"isolation": isolation, "timeout": timeout, "format": format, "max_value_bytes": max_value_bytes},
+            body=body,
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def copy_batches(
+        self,
+        topic: str,
+        partition: int,
+        body: bytes | None = None,
+        *,
+        topic_id: str | None = None,
+        expected_offset: int,
+        end_offset: int | None = None,
+    ) -> Call[api_types.CopyReceipt]:
+        """Write record batches at the offsets that they have, to a topic with `mirror.source`.
+
+        The batches have no producer, their offsets rise, and their records are well-formed. All in-sync replicas
+        acknowledge them.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
+            {"topic_id": topic_id, "expected_offset": expected_offset, "end_offset": end_offset},
+            body=body,
+            content_type="application/vnd.kafka.recordbatch",
+            is_repeatable=False,
+        )
+
+    @route
+    def copy_group_offsets(self, body: api_types.GroupOffsetsCopy) -> Call[api_types.KeptOffsets]:
+        """Give a group the offsets of a mirror's source, except where it is ahead or has set its own."""
+        return build("POST /v3/clusters/-/group-offsets:copy", body=body)
+
+    @route
+    def create_acls(self, body: api_types.NewAcl) -> Call[None]:
+        """Create an ACL."""
+        return build("POST /v3/clusters/-/acls", body=body)
+
+    @route
+    def create_checkpoint(self) -> Call[api_types.CheckpointData]:
+        """Write a checkpoint to the cluster's store now.
+
+        It has every committed record of the stored topics, except in `stale_partitions`.
+        """
+        return build("POST /v3/clusters/-/remote-storage/checkpoints")
+
+    @route
+    def create_consumer_instance(
+        self, group: str, body: api_types.NewInstance | None = None
+    ) -> Call[api_types.CreatedInstance]:
+        """Create a consumer instance: a member of a group that reads over HTTP.
+
+        Without a body the instance has the defaults.
+        """
+        return build(f"POST /consumers/{segment(group)}", body=body, is_repeatable=False)
+
+    @route
+    def create_producer(self, body: api_types.KnownProducer | None = None) -> Call[api_types.ProducerData]:
+        """Get the id and epoch of an idempotent producer, or raise its epoch.
+
+        Sequences start at 0 with each epoch, and records of older epochs are refused.
+        """
+        return build("POST /v3/clusters/-/producers", body=body)
+
+    @route
+    def create_topic(self, body: api_types.NewTopic) -> Call[api_types.TopicData]:
+        """Create a topic.
+
+        With `validate_only` it is only checked, and the answer says what would be created.
+        """
+        return build("POST /v3/clusters/-/topics", body=body, is_repeatable=False)
+
+    @route
+    def create_user(self, body: api_types.NewUser) -> Call[api_types.UserData]:
+        """Create a user."""
+        return build("POST /v3/clusters/-/users", body=body, is_repeatable=False)
+
+    @route
+    def delete_acls(
+        self,
+        *,
+        resource_name: str | None = None,
+        principal: str | None = None,
+        host: str | None = None,
+        resource_type: str,
+        pattern_type: str,
+        operation: str,
+        permission: str,
+    ) -> Call[api_types.AclDataList]:
+        """Delete the ACLs that a filter finds; the answer lists them."""
+        return build(
+            "DELETE /v3/clusters/-/acls",
+            {
+                "resource_name": resource_name,
+                "principal": principal,
+                "host": host,
+                "resource_type": resource_type,
+                "pattern_type": pattern_type,
+                "operation": operation,
+                "permission": permission,
+            },
+        )
+
+    @route
+    def delete_broker(self, broker_id: int) -> Call[None]:
+        """Remove a broker that is gone for good."""
+        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}")
+
+    @route
+    def delete_broker_config(self, broker_id: int, config: str) -> Call[None]:
+        """Reset a setting of a broker to what holds for all brokers."""
+        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}")
+
+    @route
+    def delete_cluster_config(self, config: str) -> Call[None]:
+        """Reset a setting of all brokers to their configuration files."""
+        return build(f"DELETE /v3/clusters/-/broker-configs/{segment(config)}")
+
+    @route
+    def delete_consumer_group(self, group: str) -> Call[None]:
+        """Delete a consumer group with its committed offsets."""
+        return build(f"DELETE /v3/clusters/-/consumer-groups/{segment(group)}", is_repeatable=False)
+
+    @route
+    def delete_consumer_group_offsets(
+        self, group: str, body: api_types.GroupOffsetDeletion
+    ) -> Call[api_types.ConsumerGroupOffsetDataList]:
+        """Delete committed offsets of a group."""
+        return build(
+            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:delete", body=body, is_repeatable=False
+        )
+
+    @route
+    def delete_consumer_instance(self, group: str, instance: str) -> Call[None]:
+        """Delete a consumer instance; its partitions go to the other members."""
+        return build(f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}", is_repeatable=False)
+
+    @route
+    def delete_global_config(self) -> Call[api_types.CurrentLevel]:
+        """Set the level of such subjects back to BACKWARD."""
+        return build("DELETE /config", is_repeatable=False)
+
+    @route
+    def delete_global_mode(self) -> Call[api_types.CurrentMode]:
+        """Set the mode of such subjects back to READWRITE."""
+        return build("DELETE /mode", is_repeatable=False)
+
+    @route
+    def delete_group_config(self, group: str, config: str) -> Call[None]:
+        """Reset a setting of a group to its preset or the brokers' default."""
+        return build(f"DELETE /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}")
+
+    @route
+    def delete_reassignment(self, topic: str, partition: int) -> Call[None]:
+        """Cancel the move of a partition: it returns to its former replicas."""
+        return build(
+            f"DELETE /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
+            is_repeatable=False,
+        )
+
+    @route
+    def delete_share_group(self, group: str) -> Call[None]:
+        """Delete a share group; its topic of dead letters stays."""
+        return build(f"DELETE /v3/clusters/-/share-groups/{segment(group)}", is_repeatable=False)
+
+    @route
+    def delete_subject(self, subject: str, *, permanent: bool | None = None) -> Call[list[int]]:
+        """Delete all versions of a subject."""
+        return build(f"DELETE /subjects/{segment(subject)}", {"permanent": permanent}, is_repeatable=False)
+
+    @route
+    def delete_subject_config(self, subject: str) -> Call[api_types.CurrentLevel]:
+        """Remove the subject's own level."""
+        return build(f"DELETE /config/{segment(subject)}", is_repeatable=False)
+
+    @route
+    def delete_subject_mode(self, subject: str) -> Call[api_types.CurrentMode]:
+        """Remove the subject's own mode."""
+        return build(f"DELETE /mode/{segment(subject)}", is_repeatable=False)
+
+    @route
+    def delete_subject_version(self, subject: str, version: int | str, *, permanent: bool | None = None) -> Call[int]:
+        """Delete a version."""
+        return build(
+            f"DELETE /subjects/{segment(subject)}/versions/{segment(version)}",
+            {"permanent": permanent},
+            is_repeatable=False,
+        )
+
+    @route
+    def delete_topic(self, topic: str) -> Call[None]:
+        """Delete a topic with its records."""
+        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}", is_repeatable=False)
+
+    @route
+    def delete_topic_config(self, topic: str, config: str) -> Call[None]:
+        """Reset a setting of a topic to the brokers' default."""
+        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}")
+
+    @route
+    def delete_user(
+        self, user: str, *, mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512"] | None = None
+    ) -> Call[None]:
+        """Delete a user. ACLs and quotas of that name stay."""
+        return build(f"DELETE /v3/clusters/-/users/{segment(user)}", {"mechanism": mechanism}, is_repeatable=False)
+
+    @route
+    def elect_leaders(self, body: api_types.Election | None = None) -> Call[api_types.ElectionOutcomes]:
+        """Elect the leaders of partitions: by default their preferred leaders."""
+        return build("POST /v3/clusters/-/partitions:elect-leaders", body=body)
+
+    @route
+    def encode_records(self, topic: str, body: api_types.EncodeRequest) -> Call[api_types.EncodeResponse]:
+        """Encode JSON by a schema, without writing it."""
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode", body=body)
+
+    @route
+    def export_schemas(self, *, page: str | None = None) -> Call[api_types.RegistryPage]:
+        """Get all that the registry holds, page by page."""
+        return build("GET /v3/clusters/-/schemas:export", {"page": page})
+
+    @route
+    def fetch_records(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        offset: str | None = None,
+        timestamp: int | None = None,
+        timeout: int | None = None,
+        min_bytes: int | None = None,
+        max_bytes: int | None = None,
+        max_records: int | None = None,
+        redirect: bool | None = None,
+        format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        max_value_bytes: int | None = None,
+    ) -> Call[api_types.FetchedRecords]:
+        """Read records of a partition, by offset or by time.
+
+        Continue at `next_offset`, which the header `Stream-Next-Offset` has too.
+        """
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records",
+            {
+                "isolation": isolation,
+                "offset": offset,
+                "timestamp": timestamp,
+                "timeout": timeout,
+                "min_bytes": min_bytes,
+                "max_bytes": max_bytes,
+                "max_records": max_records,
+                "redirect": redirect,
+                "format": format,
+                "max_value_bytes": max_value_bytes,
+            },
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def fetch_records_v2(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        offset: str | None = None,
+        timestamp: int | None = None,
+        timeout: int | None = None,
+        min_bytes: int | None = None,
+        max_bytes: int | None = None,
+        max_records: int | None = None,
+        redirect: bool | None = None,
+    ) -> Call[list[api_types.JsonFetchedRecordV2]]:
+        """Read records of a partition.
+
+        Continue at the offset in the header `Stream-Next-Offset`.
+        """
+        return build(
+            f"GET /topics/{segment(topic)}/partitions/{segment(partition)}/records",
+            {
+                "isolation": isolation,
+                "offset": offset,
+                "timestamp": timestamp,
+                "timeout": timeout,
+                "min_bytes": min_bytes,
+                "max_bytes": max_bytes,
+                "max_records": max_records,
+                "redirect": redirect,
+            },
+            accept="application/vnd.kafka.json.v2+json",
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def get_access_control(self) -> Call[api_types.AccessControlData]:
+        """Show whether the nodes apply the ACLs, and what they refused lately."""
+        return build("GET /v3/clusters/-/access-control")
+
+    @route
+    def get_broker(self, broker_id: int, *, lag: bool | None = None) -> Call[api_types.BrokerData]:
+        """Describe a broker: its addresses, its state and what it holds."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}", {"lag": lag})
+
+    @route
+    def get_broker_config(self, broker_id: int, config: str) -> Call[api_types.BrokerConfigData]:
+        """Show a setting of a broker."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}")
+
+    @route
+    def get_broker_rates(self, broker_id: int, *, seconds: int | None = None) -> Call[api_types.BrokerRatesData]:
+        """Show how busy a broker is and was, for up to an hour."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/rates", {"seconds": seconds})
+
+    @route
+    def get_cluster(self) -> Call[api_types.ClusterData]:
+        """Describe the cluster, and how Kafka clients reach it."""
+        return build("GET /v3/clusters/-")
+
+    @route
+    def get_cluster_config(self, config: str) -> Call[api_types.ClusterConfigData]:
+        """Show a setting that was set for all brokers at run time."""
+        return build(f"GET /v3/clusters/-/broker-configs/{segment(config)}")
+
+    @route
+    def get_cluster_state(self) -> Call[bytes]:
+        """Get what a backup holds besides the records, with the verifiers of all passwords."""
+        return build("GET /v3/clusters/-/state", accept="application/vnd.kraft.archive")
+
+    @route
+    def get_consumer(self, group: str, consumer: str) -> Call[api_types.ConsumerData]:
+        """Describe a member of a group."""
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}")
+
+    @route
+    def get_consumer_assignment(
+        self, group: str, consumer: str, topic: str, partition: int
+    ) -> Call[api_types.ConsumerAssignmentData]:
+        """Describe the assignment of a partition to a member."""
+        return build(
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments/{segment(topic)}/partitions/{segment(partition)}"
+        )
+
+    @route
+    def get_consumer_group(self, group: str) -> Call[api_types.ConsumerGroupData]:
+        """Describe a consumer group."""
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}")
+
+    @route
+    def get_consumer_group_lag_summary(self, group: str) -> Call[api_types.ConsumerGroupLagSummaryData]:
+        """Get a group's largest and total lag."""
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lag-summary")
+
+    @route
+    def get_consumer_instance_assignment(self, group: str, instance: str) -> Call[api_types.Assignment]:
+        """List the partitions that an instance reads."""
+        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/assignments")
+
+    @route
+    def get_consumer_instance_offsets(
+        self, group: str, instance: str, body: api_types.InstancePartitions | None = None
+    ) -> Call[api_types.InstanceCommits]:
+        """List committed offsets of an instance's group.
+
+        Without a body the partitions are those that the instance reads.
+        """
+        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
+
+    @route
+    def get_consumer_instance_subscription(self, group: str, instance: str) -> Call[api_types.Subscription]:
+        """List the topics that an instance is subscribed to."""
+        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/subscription")
+
+    @route
+    def get_consumer_lag(self, group: str, topic: str, partition: int) -> Call[api_types.ConsumerLagData]:
+        """Get a group's lag on one partition."""
+        return build(
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags/{segment(topic)}/partitions/{segment(partition)}"
+        )
+
+    @route
+    def get_global_config(self) -> Call[api_types.CurrentLevel]:
+        """Show the level of compatibility of subjects that have none of their own."""
+        return build("GET /config")
+
+    @route
+    def get_global_mode(self) -> Call[api_types.CurrentMode]:
+        """Show the mode of subjects that have none of their own."""
+        return build("GET /mode")
+
+    @route
+    def get_group_config(self, group: str, config: str) -> Call[api_types.GroupConfigData]:
+        """Show a setting of a group."""
+        return build(f"GET /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}")
+
+    @route
+    def get_health(self, *, limit: int | None = None) -> Call[api_types.HealthData]:
+        """Show whether the cluster is healthy, and what to do if it is not.
+
+        `GET /v3/clusters/{cluster_id}/partitions?state=` lists all partitions in a state, in pages.
+        """
+        return build("GET /v3/clusters/-/health", {"limit": limit})
+
+    @route
+    def get_highest_schema_id(self) -> Call[api_types.HighestSchemaId]:
+        """Get the highest id that records may name."""
+        return build("GET /v3/clusters/-/schemas:highest-id")
+
+    @route
+    def get_keeping(self) -> Call[api_types.KeepingData]:
+        """Show how many voters the cluster keeps, and which replicas it moves by itself."""
+        return build("GET /v3/clusters/-/keeping")
+
+    @route
+    def get_liveness(self) -> Call[api_types.Liveness]:
+        """Check that the node's process answers."""
+        return build("GET /healthz")
+
+    @route
+    def get_log_directories(self, broker_id: int) -> Call[api_types.LogDirectoriesData]:
+        """Show how full the disks of a broker are."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/log-directories")
+
+    @route
+    def get_metadata_version(self) -> Call[api_types.MetadataVersionData]:
+        """Show the version of the cluster's metadata."""
+        return build("GET /v3/clusters/-/metadata-version")
+
+    @route
+    def get_metrics(self) -> Call[bytes]:
+        """Show the node's metrics, for Prometheus."""
+        return build("GET /metrics", accept="text/plain")
+
+    @route
+    def get_partition(self, topic: str, partition: int) -> Call[api_types.PartitionData]:
+        """Describe a partition: leader, replicas, offsets, size."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}")
+
+    @route
+    def get_partition_offsets_v2(
+        self, topic: str, partition: int, *, isolation: Literal["read_committed", "read_uncommitted"] | None = None
+    ) -> Call[api_types.PartitionOffsetsV2]:
+        """Return the first and the next offset of a partition."""
+        return build(f"GET /topics/{segment(topic)}/partitions/{segment(partition)}/offsets", {"isolation": isolation})
+
+    @route
+    def get_partition_v2(self, topic: str, partition: int) -> Call[api_types.PartitionV2]:
+        """Describe a partition."""
+        return build(f"GET /topics/{segment(topic)}/partitions/{segment(partition)}")
+
+    @route
+    def get_quorum(self) -> Call[api_types.QuorumData]:
+        """Show the metadata quorum: its leader, term, and how far each node is."""
+        return build("GET /v3/clusters/-/quorum")
+
+    @route
+    def get_readiness(self) -> Call[api_types.Readiness]:
+        """Check whether the node can serve clients."""
+        return build("GET /readyz")
+
+    @route
+    def get_reassignment(self, topic: str, partition: int) -> Call[api_types.ReassignmentData]:
+        """Show how far the move of a partition is."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment")
+
+    @route
+    def get_record_schema(self, topic: str, schema_id: int) -> Call[api_types.RecordSchema]:
+        """Get the schema that a record names, with all that it refers to."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}")
+
+    @route
+    def get_registry_id(self) -> Call[api_types.RegistryId]:
+        """Show to which cluster the registry belongs."""
+        return build("GET /v1/metadata/id")
+
+    @route
+    def get_registry_version(self) -> Call[api_types.RegistryVersion]:
+        """Show which release of Confluent's API the registry follows."""
+        return build("GET /v1/metadata/version")
+
+    @route
+    def get_replica(self, topic: str, partition: int, broker_id: int) -> Call[api_types.ReplicaData]:
+        """Describe the replica of a partition on one broker."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas/{segment(broker_id)}"
+        )
+
+    @route
+    def get_replication_throttle(self) -> Call[api_types.ReplicationThrottleData]:
+        """Show how fast a broker may copy replicas that it gets."""
+        return build("GET /v3/clusters/-/replication-throttle")
+
+    @route
+    def get_root(self) -> Call[api_types.ApiRoot]:
+        """Show where the API begins."""
+        return build("GET /")
+
+    @route
+    def get_schema_by_guid(
+        self, guid: str, *, format: str | None = None, subject: str | None = None
+    ) -> Call[api_types.SchemaString]:
+        """Get a schema by its GUID."""
+        return build(f"GET /schemas/guids/{segment(guid)}", {"format": format, "subject": subject})
+
+    @route
+    def get_schema_by_id(
+        self, schema_id: int, *, format: str | None = None, subject: str | None = None
+    ) -> Call[api_types.SchemaString]:
+        """Get a schema by its id."""
+        return build(f"GET /schemas/ids/{segment(schema_id)}", {"format": format, "subject": subject})
+
+    @route
+    def get_schema_text_by_id(
+        self, schema_id: int, *, format: str | None = None, subject: str | None = None
+    ) -> Call[bytes]:
+        """Get only the text of a schema."""
+        return build(
+            f"GET /schemas/ids/{segment(schema_id)}/schema", {"format": format, "subject": subject}, accept="text/plain"
+        )
+
+    @route
+    def get_share_group(self, group: str) -> Call[api_types.ShareGroupData]:
+        """Show a share group's jobs by state, and its settings."""
+        return build(f"GET /v3/clusters/-/share-groups/{segment(group)}")
+
+    @route
+    def get_subject_config(
+        self, subject: str, *, default_to_global: bool | None = None
+    ) -> Call[api_types.CurrentLevel]:
+        """Show the level of a subject."""
+        return build(f"GET /config/{segment(subject)}", {"defaultToGlobal": default_to_global})
+
+    @route
+    def get_subject_mode(self, subject: str, *, default_to_global: bool | None = None) -> Call[api_types.CurrentMode]:
+        """Show the mode of a subject."""
+        return build(f"GET /mode/{segment(subject)}", {"defaultToGlobal": default_to_global})
+
+    @route
+    def get_subject_version(
+        self, subject: str, version: int | str, *, format: str | None = None, deleted: bool | None = None
+    ) -> Call[api_types.RegisteredSchema]:
+        """Get a version with its schema."""
+        return build(
+            f"GET /subjects/{segment(subject)}/versions/{segment(version)}", {"format": format, "deleted": deleted}
+        )
+
+    @route
+    def get_subject_version_text(
+        self, subject: str, version: int | str, *, format: str | None = None, deleted: bool | None = None
+    ) -> Call[bytes]:
+        """Get only the text of a version's schema."""
+        return build(
+            f"GET /subjects/{segment(subject)}/versions/{segment(version)}/schema",
+            {"format": format, "deleted": deleted},
+            accept="text/plain",
+        )
+
+    @route
+    def get_topic(self, topic: str, *, include_authorized_operations: bool | None = None) -> Call[api_types.TopicData]:
+        """Describe a topic."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}",
+            {"include_authorized_operations": include_authorized_operations},
+        )
+
+    @route
+    def get_topic_config(self, topic: str, config: str) -> Call[api_types.TopicConfigData]:
+        """Show a setting of a topic."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}")
+
+    @route
+    def get_topic_rates(self, topic: str) -> Call[api_types.TopicRatesData]:
+        """Show how busy a topic was in each minute of the last hour."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/rates")
+
+    @route
+    def get_topic_v2(self, topic: str) -> Call[api_types.TopicV2]:
+        """Describe a topic with its settings and partitions."""
+        return build(f"GET /topics/{segment(topic)}")
+
+    @route
+    def get_topics_state(self) -> Call[bytes]:
+        """Get the topics' settings and the groups' offsets, for a backup of some topics."""
+        return build("GET /v3/clusters/-/topics/-/state", accept="application/vnd.kraft.archive")
+
+    @route
+    def get_transaction(self, transactional_id: str) -> Call[api_types.TransactionData]:
+        """Show a transactional id with the partitions of its transaction."""
+        return build(f"GET /v3/clusters/-/transactions/{segment(transactional_id)}")
+
+    @route
+    def get_version_by_metadata(
+        self,
+        subject: str,
+        *,
+        format: str | None = None,
+        deleted: bool | None = None,
+        key: str | None = None,
+        value: str | None = None,
+    ) -> Call[api_types.RegisteredSchema]:
+        """Get the last version whose metadata has some properties."""
+        return build(
+            f"GET /subjects/{segment(subject)}/metadata",
+            {"format": format, "deleted": deleted, "key": key, "value": value},
+        )
+
+    @route
+    def import_schemas(
+        self, body: api_types.RegistryPart, *, validate_only: bool | None = None
+    ) -> Call[api_types.RegistryImport]:
+        """Add schemas with their ids and versions.
+
+        Nothing is added if an id or a version means another schema here.
+        """
+        return build("POST /v3/clusters/-/schemas:import", {"validate_only": validate_only}, body=body)
+
+    @route
+    def list_acls(
+        self,
+        *,
+        resource_type: str | None = None,
+        resource_name: str | None = None,
+        pattern_type: str | None = None,
+        principal: str | None = None,
+        host: str | None = None,
+        operation: str | None = None,
+        permission: str | None = None,
+    ) -> Call[api_types.AclDataList]:
+        """List the ACLs, or those that a filter finds.
+
+        Types, operation and permission may be `ANY`, the pattern type also `MATCH`.
+        """
+        return build(
+            "GET /v3/clusters/-/acls",
+            {
+                "resource_type": resource_type,
+                "resource_name": resource_name,
+                "pattern_type": pattern_type,
+                "principal": principal,
+                "host": host,
+                "operation": operation,
+                "permission": permission,
+            },
+        )
+
+    @route
+    def list_all_broker_configs(self) -> Call[api_types.BrokerConfigDataList]:
+        """List the settings of each broker in service."""
+        return build("GET /v3/clusters/-/brokers/-/configs")
+
+    @route
+    def list_all_partitions(
+        self,
+        *,
+        limit: int | None = None,
+        after: str | None = None,
+        state: Literal["not-preferred-leader", "reassigning", "unavailable", "under-min-isr", "under-replicated"]
+        | None = None,
+        broker_id: int | None = None,
+        topic: str | None = None,
+    ) -> Call[api_types.PartitionDataList]:
+        """List the partitions of all topics, in pages."""
+        return build(
+            "GET /v3/clusters/-/partitions",
+            {"limit": limit, "after": after, "state": state, "broker_id": broker_id, "topic": topic},
+        )
+
+    @route
+    def list_all_reassignments(
+        self, *, limit: int | None = None, after: str | None = None
+    ) -> Call[api_types.ReassignmentDataList]:
+        """List the moves of partitions that are in progress, in pages."""
+        return build("GET /v3/clusters/-/topics/-/partitions/-/reassignment", {"limit": limit, "after": after})
+
+    @route
+    def list_all_topic_configs(
+        self, *, limit: int | None = None, after: str | None = None
+    ) -> Call[api_types.TopicConfigDataList]:
+        """List the settings of all topics, in pages."""
+        return build("GET /v3/clusters/-/topics/-/configs", {"limit": limit, "after": after})
+
+    @route
+    def list_associations(self, namespace: str, resource: str) -> Call[list[str]]:
+        """List the subjects that are tied to a topic: none, so serializers go by the topic's name."""
+        return build(f"GET /associations/resources/{segment(namespace)}/{segment(resource)}")
+
+    @route
+    def list_broker_configs(self, broker_id: int) -> Call[api_types.BrokerConfigDataList]:
+        """List the settings of a broker."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs")
+
+    @route
+    def list_broker_rates(self, *, seconds: int | None = None) -> Call[api_types.BrokerRatesDataList]:
+        """Show how busy all brokers are and were, for up to an hour."""
+        return build("GET /v3/clusters/-/brokers/-/rates", {"seconds": seconds})
+
+    @route
+    def list_broker_versions(self) -> Call[api_types.BrokerVersionList]:
+        """Show which release each broker runs."""
+        return build("GET /v3/clusters/-/brokers/-/versions")
+
+    @route
+    def list_brokers(self, *, lag: bool | None = None) -> Call[api_types.BrokerDataList]:
+        """List the brokers."""
+        return build("GET /v3/clusters/-/brokers", {"lag": lag})
+
+    @route
+    def list_brokers_v2(self) -> Call[api_types.BrokersV2]:
+        """List the ids of the brokers."""
+        return build("GET /brokers")
+
+    @route
+    def list_cluster_configs(self) -> Call[api_types.ClusterConfigDataList]:
+        """List the settings that were set for all brokers at run time."""
+        return build("GET /v3/clusters/-/broker-configs")
+
+    @route
+    def list_clusters(self) -> Call[api_types.ClusterDataList]:
+        """List the clusters: the one that the node belongs to."""
+        return build("GET /v3/clusters")
+
+    @route
+    def list_consumer_assignment(self, group: str, consumer: str) -> Call[api_types.ConsumerAssignmentDataList]:
+        """List the partitions that a member reads.
+
+        The list is empty while a classic group rebalances.
+        """
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments")
+
+    @route
+    def list_consumer_group_offsets(self, group: str) -> Call[api_types.CommittedOffsetDataList]:
+        """List the committed offsets of a group."""
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/offsets")
+
+    @route
+    def list_consumer_groups(
+        self,
+        *,
+        state: str | None = None,
+        type: Literal["classic", "consumer", "share"] | None = None,
+        limit: int | None = None,
+        after: str | None = None,
+    ) -> Call[api_types.ConsumerGroupDataList]:
+        """List the consumer groups, with `limit` in pages."""
+        return build(
+            "GET /v3/clusters/-/consumer-groups", {"state": state, "type": type, "limit": limit, "after": after}
+        )
+
+    @route
+    def list_consumer_lags(self, group: str) -> Call[api_types.ConsumerLagDataList]:
+        """List a group's lag on each partition.
+
+        The partitions are those with a committed offset and those that a member reads.
+        """
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags")
+
+    @route
+    def list_consumers(self, group: str) -> Call[api_types.ConsumerDataList]:
+        """List the members of a group."""
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers")
+
+    @route
+    def list_group_configs(self, group: str) -> Call[api_types.GroupConfigDataList]:
+        """List the settings of a group, which need not exist."""
+        return build(f"GET /v3/clusters/-/groups/{segment(group)}/configs")
+
+    @route
+    def list_hanging_transactions(self) -> Call[api_types.HangingTransactionDataList]:
+        """List the transactions that do not end by themselves, with what helps.
+
+        Brokers check every 5 s, and report what has lasted for 30 s.
+        """
+        return build("GET /v3/clusters/-/hanging-transactions")
+
+    @route
+    def list_log_directories(self) -> Call[api_types.LogDirectoriesDataList]:
+        """Show how full the disks of all brokers are."""
+        return build("GET /v3/clusters/-/brokers/-/log-directories")
+
+    @route
+    def list_partition_offsets(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        timestamp: int | None = None,
+        redirect: bool | None = None,
+        offset_type: Literal["earliest_and_latest"] | None = None,
+    ) -> Call[api_types.PartitionWithOffsetsData]:
+        """Show the earliest and the latest offset of a partition, or the first offset from a time on."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/offset",
+            {"isolation": isolation, "timestamp": timestamp, "redirect": redirect, "offset_type": offset_type},
+        )
+
+    @route
+    def list_partitions(self, topic: str) -> Call[api_types.PartitionDataList]:
+        """List the partitions of a topic."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions")
+
+    @route
+    def list_partitions_v2(self, topic: str) -> Call[list[api_types.PartitionV2]]:
+        """List the partitions of a topic."""
+        return build(f"GET /topics/{segment(topic)}/partitions")
+
+    @route
+    def list_quotas(self) -> Call[api_types.QuotaDataList]:
+        """List the quotas of users, client ids and addresses."""
+        return build("GET /v3/clusters/-/quotas")
+
+    @route
+    def list_reassignments_by_topic(
+        self, topic: str, *, limit: int | None = None, after: str | None = None
+    ) -> Call[api_types.ReassignmentDataList]:
+        """List the moves of a topic's partitions that are in progress, in pages."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/-/reassignment", {"limit": limit, "after": after}
+        )
+
+    @route
+    def list_referring_schemas(
+        self, subject: str, version: int | str, *, offset: int | None = None, limit: int | None = None
+    ) -> Call[list[int]]:
+        """List the ids of the schemas that refer to a version."""
+        return build(
+            f"GET /subjects/{segment(subject)}/versions/{segment(version)}/referencedby",
+            {"offset": offset, "limit": limit},
+        )
+
+    @route
+    def list_replicas(self, topic: str, partition: int) -> Call[api_types.ReplicaDataList]:
+        """List the replicas of a partition, and how far each is behind."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas")
+
+    @route
+    def list_replicas_by_broker(
+        self, broker_id: int, *, limit: int | None = None, after: str | None = None
+    ) -> Call[api_types.ReplicaDataList]:
+        """List the replicas that a broker holds, in pages."""
+        return build(
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/partition-replicas", {"limit": limit, "after": after}
+        )
+
+    @route
+    def list_schema_contexts(self) -> Call[list[str]]:
+        """List the contexts: only the default one."""
+        return build("GET /contexts")
+
+    @route
+    def list_schema_subjects(
+        self, schema_id: int, *, offset: int | None = None, limit: int | None = None, deleted: bool | None = None
+    ) -> Call[list[str]]:
+        """List the subjects that have a schema."""
+        return build(
+            f"GET /schemas/ids/{segment(schema_id)}/subjects", {"offset": offset, "limit": limit, "deleted": deleted}
+        )
+
+    @route
+    def list_schema_types(self) -> Call[list[str]]:
+        """List the formats of schemas."""
+        return build("GET /schemas/types")
+
+    @route
+    def list_schema_versions(
+        self, schema_id: int, *, offset: int | None = None, limit: int | None = None, deleted: bool | None = None
+    ) -> Call[list[api_types.SubjectVersion]]:
+        """List the versions that have a schema."""
+        return build(
+            f"GET /schemas/ids/{segment(schema_id)}/versions", {"offset": offset, "limit": limit, "deleted": deleted}
+        )
+
+    @route
+    def list_schemas(
+        self,
+        *,
+        offset: int | None = None,
+        limit: int | None = None,
+        deleted: bool | None = None,
+        deleted_only: bool | None = None,
+        subject_prefix: str | None = None,
+        latest_only: bool | None = None,
+    ) -> Call[list[api_types.RegisteredSchema]]:
+        """List versions with their schemas.
+
+        At most 1,000 at a time: continue with `offset`.
+        """
+        return build(
+            "GET /schemas",
+            {
+                "offset": offset,
+                "limit": limit,
+                "deleted": deleted,
+                "deletedOnly": deleted_only,
+                "subjectPrefix": subject_prefix,
+                "latestOnly": latest_only,
+            },
+        )
+
+    @route
+    def list_share_group_dead_letters(self, group: str, *, cursor: str | None = None) -> Call[api_types.DeadLetterList]:
+        """List the dead letters that wait, with their reasons."""
+        return build(f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters", {"cursor": cursor})
+
+    @route
+    def list_share_groups(
+        self,
+        *,
+        state: str | None = None,
+        type: Literal["classic", "consumer", "share"] | None = None,
+        limit: int | None = None,
+        after: str | None = None,
+    ) -> Call[api_types.ShareGroupList]:
+        """List the share groups, with `limit` in pages."""
+        return build("GET /v3/clusters/-/share-groups", {"state": state, "type": type, "limit": limit, "after": after})
+
+    @route
+    def list_subject_versions(
+        self,
+        subject: str,
+        *,
+        offset: int | None = None,
+        limit: int | None = None,
+        deleted: bool | None = None,
+        deleted_only: bool | None = None,
+    ) -> Call[list[int]]:
+        """List the versions of a subject."""
+        return build(
+            f"GET /subjects/{segment(subject)}/versions",
+            {"offset": offset, "limit": limit, "deleted": deleted, "deletedOnly": deleted_only},
+        )
+
+    @route
+    def list_subjects(
+        self,
+        *,
+        offset: int | None = None,
+        limit: int | None = None,
+        deleted: bool | None = None,
+        deleted_only: bool | None = None,
+        subject_prefix: str | None = None,
+    ) -> Call[list[str]]:
+        """List the subjects."""
+        return build(
+            "GET /subjects",
+            {
+                "offset": offset,
+                "limit": limit,
+                "deleted": deleted,
+                "deletedOnly": deleted_only,
+                "subjectPrefix": subject_prefix,
+            },
+        )
+
+    @route
+    def list_topic_configs(self, topic: str) -> Call[api_types.TopicConfigDataList]:
+        """List the settings of a topic."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/configs")
+
+    @route
+    def list_topic_lags(
+        self,
+        *,
+        topic: str | None = None,
+        group: str | None = None,
+        seconds: int | None = None,
+        limit: int | None = None,
+    ) -> Call[api_types.TopicLagList]:
+        """List how far each group is behind on each topic, now and in the last hour."""
+        return build(
+            "GET /v3/clusters/-/consumer-lags", {"topic": topic, "group": group, "seconds": seconds, "limit": limit}
+        )
+
+    @route
+    def list_topic_rates(self, *, limit: int | None = None) -> Call[api_types.TopicRatesList]:
+        """List the topics that are written or read now, the busiest first."""
+        return build("GET /v3/clusters/-/topics/-/rates", {"limit": limit})
+
+    @route
+    def list_topic_summaries(self) -> Call[api_types.TopicSummaryList]:
+        """List all topics with size, retention and state."""
+        return build("GET /v3/clusters/-/topics/-/summaries")
+
+    @route
+    def list_topics(self, *, include_authorized_operations: bool | None = None) -> Call[api_types.TopicDataList]:
+        """List the topics."""
+        return build("GET /v3/clusters/-/topics", {"include_authorized_operations": include_authorized_operations})
+
+    @route
+    def list_topics_v2(self) -> Call[list[str]]:
+        """List the names of the topics."""
+        return build("GET /topics")
+
+    @route
+    def list_transactions(
+        self,
+        *,
+        state: Literal["CompleteAbort", "CompleteCommit", "Empty", "Ongoing", "PrepareAbort", "PrepareCommit", "open"]
+        | None = None,
+        contains: str | None = None,
+        limit: int | None = None,
+        after: str | None = None,
+    ) -> Call[api_types.TransactionDataList]:
+        """List transactional ids with their states, by page."""
+        return build(
+            "GET /v3/clusters/-/transactions", {"state": state, "contains": contains, "limit": limit, "after": after}
+        )
+
+    @route
+    def list_users(self) -> Call[api_types.UserDataList]:
+        """List the users who can log in."""
+        return build("GET /v3/clusters/-/users")
+
+    @route
+    def look_up_schema(
+        self,
+        subject: str,
+        body: api_types.RegisterSchemaRequest,
+        *,
+        format: str | None = None,
+        deleted: bool | None = None,
+    ) -> Call[api_types.RegisteredSchema]:
+        """Find the version of a subject that has a schema."""
+        return build(f"POST /subjects/{segment(subject)}", {"format": format, "deleted": deleted}, body=body)
+
+    @route
+    def mark_broker_drained(self, broker_id: int) -> Call[None]:
+        """Mark a broker as drained: the cluster gives it neither replicas nor a vote by itself.
+
+        Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.
+        """
+        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/drained")
+
+    @route
+    def poll_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        *,
+        format: Literal["auto", "binary", "json", "schema", "string"] | None = None,
+        timeout: int | None = None,
+        max_bytes: int | None = None,
+        max_records: int | None = None,
+    ) -> Call[api_types.PolledPartitions]:
+        """Get the next records of an instance.
+
+        Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects the
+        format of keys and values, by default that of the instance. The next request continues after the records
+        of this one.
+        """
+        return build(
+            f"GET /consumers/{segment(group)}/instances/{segment(instance)}/records",
+            {"format": format, "timeout": timeout, "max_bytes": max_bytes, "max_records": max_records},
+            is_write=True,
+            is_repeatable=False,
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def produce_record(
+        self,
+        topic: str,
+        body: api_types.ProduceRequest,
+        *,
+        acks: Literal["-1", "0", "1", "all"] | None = None,
+        timeout: int | None = None,
+        expected_offset: int | None = None,
+        redirect: bool | None = None,
+        key: str | None = None,
+        partition_id: int | None = None,
+    ) -> Call[api_types.ProduceResponse | api_types.OffsetsV2 | api_types.RecordBatchResponse]:
+        """Write a record, or many, to a topic."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records",
+            {
+                "acks": acks,
+                "timeout": timeout,
+                "expected_offset": expected_offset,
+                "redirect": redirect,
+                "key": key,
+                "partition_id": partition_id,
+            },
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_record_to_partition(
+        self,
+        topic: str,
+        partition: int,
+        body: api_types.ProduceRequest,
+        *,
+        acks: Literal["-1", "0", "1", "all"] | None = None,
+        timeout: int | None = None,
+        expected_offset: int | None = None,
+        redirect: bool | None = None,
+        key: str | None = None,
+    ) -> Call[api_types.ProduceResponse | api_types.OffsetsV2 | api_types.RecordBatchResponse]:
+        """Write a record, or many, to a partition."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records",
+            {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect, "key": key},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_records_atomically(
+        self, body: api_types.AtomicBatchRequest, *, timeout: int | None = None, transaction_timeout: int | None = None
+    ) -> Call[api_types.AtomicBatchResponse]:
+        """Write records to any topics, all or none.
+
+        With `writer` and `sequence`, or with the `offsets` of a consumer instance, a repeat writes nothing.
+        """
+        return build(
+            "POST /v3/clusters/-/records:batch",
+            {"timeout": timeout, "transaction_timeout": transaction_timeout},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_records_batch(
+        self,
+        topic: str,
+        body: api_types.ProduceBatchRequest,
+        *,
+        acks: Literal["-1", "0", "1", "all"] | None = None,
+        timeout: int | None = None,
+        expected_offset: int | None = None,
+        redirect: bool | None = None,
+    ) -> Call[api_types.ProduceBatchResponse]:
+        """Write many records, each with its own outcome."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records:batch",
+            {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_records_to_partition_v2(
+        self,
+        topic: str,
+        partition: int,
+        body: api_types.JsonRecords,
+        *,
+        acks: Literal["-1", "0", "1", "all"] | None = None,
+        timeout: int | None = None,
+        expected_offset: int | None = None,
+        redirect: bool | None = None,
+    ) -> Call[api_types.OffsetsV2]:
+        """Write records to a partition.
+
+        If only some of them fail, the answer is 200, and each of these has an `error_code`.
+        """
+        return build(
+            f"POST /topics/{segment(topic)}/partitions/{segment(partition)}",
+            {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_records_v2(
+        self,
+        topic: str,
+        body: api_types.JsonRecords,
+        *,
+        acks: Literal["-1", "0", "1", "all"] | None = None,
+        timeout: int | None = None,
+        expected_offset: int | None = None,
+        redirect: bool | None = None,
+    ) -> Call[api_types.OffsetsV2]:
+        """Write records to a topic.
+
+        If only some of them fail, the answer is 200, and each of these has an `error_code`.
+        """
+        return build(
+            f"POST /topics/{segment(topic)}",
+            {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def produce_webhook(
+        self, topic: str, body: bytes, *, headers: str | None = None, key_header: str | None = None
+    ) -> Call[api_types.ProduceResponse]:
+        """Store a body of any type as one record, byte for byte.
+
+        The record has the request's `content-type` and `content-encoding`, and the `headers` that you name.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/webhook",
+            {"headers": headers, "key_header": key_header},
+            body=body,
+            content_type="application/octet-stream",
+            is_repeatable=False,
+        )
+
+    @route
+    def read_object(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        topic_id: str | None = None,
+        offset: int | None = None,
+        last_crc: int | None = None,
+        last_leader_epoch: int | None = None,
+    ) -> Call[bytes]:
+        """Read the next object of a backup: up to 8 MiB of batches below the last stable offset."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
+            {"topic_id": topic_id, "offset": offset, "last_crc": last_crc, "last_leader_epoch": last_leader_epoch},
+            accept="application/vnd.kraft.archive",
+        )
+
+    @route
+    def recover_quorum(self, body: api_types.RecoveryRequest) -> Call[api_types.RecoveryData]:
+        """Go on after the loss of a majority of the voters, or with metadata from a backup.
+
+        Only while health asks for it. Folders that the metadata lacks are set aside.
+        """
+        return build("POST /v3/clusters/-/quorum:recover", body=body, is_repeatable=False)
+
+    @route
+    def register_schema(
+        self, subject: str, body: api_types.RegisterSchemaRequest, *, format: str | None = None
+    ) -> Call[api_types.RegisteredSchema]:
+        """Register a schema as the next version of a subject.
+
+        A schema that the subject has already is only looked up.
+        """
+        return build(f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body)
+
+    @route
+    def remove_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
+        """Take a node's vote away; it stays a broker.
+
+        The cluster no longer keeps the number of its voters by itself. A repeat succeeds.
+        """
+        return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}")
+
+    @route
+    def reset_consumer_group_offsets(
+        self, group: str, body: api_types.GroupOffsetReset
+    ) -> Call[api_types.ResetOffsetDataList]:
+        """Move a group without members to another place in its topics.
+
+        Say where to with one of `to`, `offset`, `timestamp` and `shift`. Beyond either end of a partition the
+        group moves to that end. Without `topics` and `partitions` all committed offsets move.
+        """
+        return build(
+            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False
+        )
+
+    @route
+    def reset_share_group_offsets(
+        self, group: str, body: api_types.GroupOffsetReset
+    ) -> Call[api_types.ResetOffsetDataList]:
+        """Let a share group without workers start again at another place.
+
+        The body is that for consumer groups. Every record from the new offset on is a job again, and none before
+        it. A group that does not exist is created.
+        """
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False)
+
+    @route
+    def restore_named_share_group(self, body: api_types.NamedShareGroupRestore) -> Call[None]:
+        """Do `offsets:restore` for the share group that the body names, whose name may be very long."""
+        return build("POST /v3/clusters/-/share-groups:restore", body=body)
+
+    @route
+    def restore_share_group_offsets(self, group: str, body: api_types.ShareGroupRestore) -> Call[None]:
+        """Set which jobs a share group without workers has finished, as `kraft restore` does."""
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:restore", body=body)
+
+    @route
+    def restore_user(self, body: api_types.RestoredUser) -> Call[api_types.UserData]:
+        """Create a user from the verifiers of a password, as a backup has them."""
+        return build("POST /v3/clusters/-/users:restore", body=body, is_repeatable=False)
+
+    @route
+    def retry_share_group_dead_letters(self, group: str, body: api_types.RetryRequest) -> Call[api_types.RetryResponse]:
+        """Make the original records of all or of chosen dead letters jobs again.
+
+        Workers may run meanwhile. A letter whose record is gone is named and kept.
+        """
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry", body=body)
+
+    @route
+    def seek_consumer_instance(self, group: str, instance: str, body: api_types.InstanceOffsets) -> Call[None]:
+        """Set the next offsets that an instance reads."""
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions", body=body)
+
+    @route
+    def seek_consumer_instance_to_beginning(
+        self, group: str, instance: str, body: api_types.InstancePartitions
+    ) -> Call[None]:
+        """Go to the first records of partitions."""
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning", body=body)
+
+    @route
+    def seek_consumer_instance_to_end(
+        self, group: str, instance: str, body: api_types.InstancePartitions
+    ) -> Call[None]:
+        """Go to the end of partitions."""
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/end",
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def stream_partition_records(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        contains: str | None = None,
+        key: str | None = None,
+        json: str | None = None,
+        header: str | None = None,
+        ignore_case: bool | None = None,
+        offset: str | None = None,
+        timestamp: int | None = None,
+        timeout: int | None = None,
+        max_records: int | None = None,
+        format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        max_value_bytes: int | None = None,
+    ) -> Call[bytes]:
+        """Follow or search the records of a partition.
+
+        Sends records as they are written, as Server-Sent Events or as lines of JSON.
+        """
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:stream",
+            {
+                "isolation": isolation,
+                "contains": contains,
+                "key": key,
+                "json": json,
+                "header": header,
+                "ignore_case": ignore_case,
+                "offset": offset,
+                "timestamp": timestamp,
+                "timeout": timeout,
+                "max_records": max_records,
+                "format": format,
+                "max_value_bytes": max_value_bytes,
+            },
+            accept="application/x-ndjson",
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def stream_records(
+        self,
+        topic: str,
+        *,
+        isolation: Literal["read_committed", "read_uncommitted"] | None = None,
+        contains: str | None = None,
+        key: str | None = None,
+        json: str | None = None,
+        header: str | None = None,
+        ignore_case: bool | None = None,
+        offset: str | None = None,
+        timestamp: int | None = None,
+        timeout: int | None = None,
+        max_records: int | None = None,
+        format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        max_value_bytes: int | None = None,
+    ) -> Call[bytes]:
+        """Follow or search the records of a topic.
+
+        Sends records as they are written, as Server-Sent Events or as lines of JSON.
+        """
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/records:stream",
+            {
+                "isolation": isolation,
+                "contains": contains,
+                "key": key,
+                "json": json,
+                "header": header,
+                "ignore_case": ignore_case,
+                "offset": offset,
+                "timestamp": timestamp,
+                "timeout": timeout,
+                "max_records": max_records,
+                "format": format,
+                "max_value_bytes": max_value_bytes,
+            },
+            accept="application/x-ndjson",
+            wait_s=(timeout or 0) / 1000,
+        )
+
+    @route
+    def subscribe_consumer_instance(self, group: str, instance: str, body: api_types.NewSubscription) -> Call[None]:
+        """Subscribe an instance to topics, in place of its earlier ones.
+
+        The group shares the partitions of the topics among its members.
+        """
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/subscription", body=body)
+
+    @route
+    def take_over_store(self, body: api_types.NewestCheckpoint) -> Call[api_types.OwnershipData]:
+        """Make this cluster the owner of a lost cluster's store.
+
+        The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
+        """
+        return build("POST /v3/clusters/-/remote-storage:take-over", body=body, is_repeatable=False)
+
+    @route
+    def trim_partition(self, topic: str, partition: int, body: api_types.Trim) -> Call[api_types.TrimmedPartition]:
+        """Delete the oldest records of a partition.
+
+        Those below `before_offset`; all if it is null.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:trim",
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
+    def unsubscribe_consumer_instance(self, group: str, instance: str) -> Call[None]:
+        """End the subscription or the assignment of an instance."""
+        return build(f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}/subscription")
+
+    @route
+    def update_access_control(self, body: api_types.NewAccessControl) -> Call[api_types.AccessControlData]:
+        """Switch access control on or off, or let the nodes only report what they would refuse.
+
+        `on` is refused if you could not switch it off again, unless `force` is true.
+        """
+        return build("PUT /v3/clusters/-/access-control", body=body)
+
+    @route
+    def update_broker_config(self, broker_id: int, config: str, body: api_types.ConfigValue) -> Call[None]:
+        """Change a setting of a broker while it runs."""
+        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}", body=body)
+
+    @route
+    def update_broker_configs(self, broker_id: int, body: api_types.AlteredConfigs) -> Call[None]:
+        """Change several settings of a broker while it runs, all or none."""
+        return build(f"POST /v3/clusters/-/brokers/{segment(broker_id)}/configs:alter", body=body)
+
+    @route
+    def update_cluster_config(self, config: str, body: api_types.ConfigValue) -> Call[None]:
+        """Change a setting of all brokers while they run."""
+        return build(f"PUT /v3/clusters/-/broker-configs/{segment(config)}", body=body)
+
+    @route
+    def update_cluster_configs(self, body: api_types.AlteredConfigs) -> Call[None]:
+        """Change several settings of all brokers while they run, all or none."""
+        return build("POST /v3/clusters/-/broker-configs:alter", body=body)
+
+    @route
+    def update_global_config(self, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
+        """Set the level of subjects that have none of their own."""
+        return build("PUT /config", body=body)
+
+    @route
+    def update_global_mode(
+        self, body: api_types.ModeUpdate, *, force: bool | None = None
+    ) -> Call[api_types.CurrentMode]:
+        """Set the mode of subjects that have none of their own."""
+        return build("PUT /mode", {"force": force}, body=body)
+
+    @route
+    def update_group_config(self, group: str, config: str, body: api_types.ConfigValue) -> Call[None]:
+        """Change a setting of a group."""
+        return build(f"PUT /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}", body=body)
+
+    @route
+    def update_group_config_batch(self, group: str, body: api_types.AlteredConfigs) -> Call[None]:
+        """Change several settings of a group, all or none."""
+        return build(f"POST /v3/clusters/-/groups/{segment(group)}/configs:alter", body=body)
+
+    @route
+    def update_keeping(self, body: api_types.NewKeeping) -> Call[api_types.KeepingData]:
+        """Choose how many voters the cluster keeps, and which replicas it moves by itself."""
+        return build("PUT /v3/clusters/-/keeping", body=body)
+
+    @route
+    def update_metadata_version(self, body: api_types.NewMetadataVersion) -> Call[api_types.MetadataVersionData]:
+        """Complete an upgrade: raise the version of the cluster's metadata.
+
+        Nodes of older releases can't join the cluster from then on.
+        """
+        return build("PUT /v3/clusters/-/metadata-version", body=body)
+
+    @route
+    def update_named_group_configs(self, body: api_types.NamedConfigChanges) -> Call[None]:
+        """Do `configs:alter` for the group that the body names, whose name may be too long for a path."""
+        return build("POST /v3/clusters/-/group-configs:alter", body=body)
+
+    @route
+    def update_partition_count(self, topic: str, body: api_types.GrownTopic) -> Call[api_types.TopicData]:
+        """Add partitions to a topic.
+
+        Records with a key may go to another partition from then on.
+        """
+        return build(f"PATCH /v3/clusters/-/topics/{segment(topic)}", body=body, is_repeatable=False)
+
+    @route
+    def update_quotas(self, body: api_types.AlteredQuotas) -> Call[None]:
+        """Change quotas, all or none.
+
+        Limits that the request does not name stay. `validate_only` only checks it.
+        """
+        return build("POST /v3/clusters/-/quotas:alter", body=body)
+
+    @route
+    def update_reassignment(
+        self, topic: str, partition: int, body: api_types.NewReplicas
+    ) -> Call[api_types.ReassignmentData]:
+        """Move a partition to other brokers, while clients write and read it."""
+        return build(
+            f"PUT /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment", body=body
+        )
+
+    @route
+    def update_reassignments(self, body: api_types.Reassignments) -> Call[api_types.ReassignmentOutcomes]:
+        """Move many partitions to other brokers, or cancel their moves."""
+        return build("POST /v3/clusters/-/partitions:reassign", body=body)
+
+    @route
+    def update_replication_throttle(
+        self, body: api_types.NewReplicationThrottle
+    ) -> Call[api_types.ReplicationThrottleData]:
+        """Limit how fast a broker may copy replicas that it gets.
+
+        It does not slow down replicas that are in place, so a forgotten throttle does no harm.
+        """
+        return build("PUT /v3/clusters/-/replication-throttle", body=body)
+
+    @route
+    def update_subject_config(self, subject: str, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
+        """Set the level of a subject."""
+        return build(f"PUT /config/{segment(subject)}", body=body)
+
+    @route
+    def update_subject_mode(
+        self, subject: str, body: api_types.ModeUpdate, *, force: bool | None = None
+    ) -> Call[api_types.CurrentMode]:
+        """Set the mode of a subject.
+
+        IMPORT also needs `ALTER_CONFIGS` on the cluster.
+        """
+        return build(f"PUT /mode/{segment(subject)}", {"force": force}, body=body)
+
+    @route
+    def update_topic_config(self, topic: str, config: str, body: api_types.ConfigValue) -> Call[None]:
+        """Change a setting of a topic."""
+        return build(f"PUT /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}", body=body)
+
+    @route
+    def update_topic_config_batch(self, topic: str, body: api_types.AlteredConfigs) -> Call[None]:
+        """Change several settings of a topic, all or none."""
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/configs:alter", body=body)
+
+    @route
+    def update_user_password(self, user: str, body: api_types.NewPassword) -> Call[None]:
+        """Change a user's password."""
+        return build(f"PUT /v3/clusters/-/users/{segment(user)}/password", body=body)

@@ -1,0 +1,170 @@
+"""What a client knows of its cluster, in one process: the nodes, the sizes of topics, and who has led a partition."""
+
+from __future__ import annotations
+
+import math
+import os
+import socket
+import time
+from typing import TYPE_CHECKING, Any, Final, Unpack
+
+from kraft_log.core.requester import Requester
+from kraft_log.core.routes import Routes
+from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from kraft_log.api_types import NewTopic
+    from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.runtime import Runtime
+
+CALLS: Final = Routes()
+"""Its methods return calls, and send nothing."""
+ATTEMPT_S: Final = 10.0
+"""For how long a node may be silent before a repeatable write goes to the next one."""
+NODES_AGE_S: Final = 60.0
+TOPIC_AGE_S: Final = 5.0
+"""After a topic has grown, keys may go to their former partitions for so long."""
+
+
+class Session:
+    """Any thread may call it."""
+
+    def __init__(self, settings: Settings, runtime: Runtime) -> None:
+        self.runtime = runtime
+        self.timeout_s = settings.timeout_s
+        self.attempt_s = min(ATTEMPT_S, self.timeout_s / 2)
+        self.pid = os.getpid()
+        self._settings = settings
+        self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s)
+        host = socket.gethostname().encode("ascii", "replace").decode()
+        self._requester.user_agent = f"kraft_log (pid {self.pid} on {host})"  # a worker's name in the console
+        self._nodes: dict[int, Server] = {}
+        self._nodes_read_s = -math.inf
+        self._leaders: dict[tuple[str, int], int] = {}
+        self._sizes: dict[str, tuple[int, float]] = {}
+
+    async def _prepare(self, options: Options) -> Options:
+        """Look for the cluster's nodes if that is due, and return the options for the time that is left."""
+        began_s = time.monotonic()
+        await self._find_nodes(options)
+        left_s = options.get("timeout_s", self.timeout_s) - (time.monotonic() - began_s)
+        # A cluster that has answered before is worth waiting for. A wrong address should fail at once.
+        return {"patient": self._requester.has_connected or self.timeout_s == math.inf, **options, "timeout_s": left_s}
+
+    async def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
+        """Make a call and return its answer; raises KraftError."""
+        return await self._requester.ask(call, await self._prepare(options))
+
+    async def request(
+        self, call: Call[Any], leader_of: tuple[str, int] | None = None, **options: Unpack[Options]
+    ) -> Answer:
+        """As `ask`, for a caller that parses the answer. It goes to the leader of a partition, if that is known."""
+        options = await self._prepare(options)
+        # The entry returns only with a success, so that a leader which has failed is not asked first again.
+        leader = None if leader_of is None else self._nodes.get(self._leaders.pop(leader_of, -1))
+        if leader is not None and self._requester.was_silent_lately(leader):
+            leader = None  # any node passes the request on, also to a leader that this client can't reach
+        answer = await self._requester.request(call, options, leader)
+        if leader_of is not None and (leader_id := answer.headers.get("x-leader-id", "")).isdecimal():
+            self._leaders[leader_of] = int(leader_id)
+        return answer
+
+    def change_node(self, error: KraftError | None = None) -> None:
+        """Send the next requests to another node. After an `error` without an answer that has happened already."""
+        if error is None or error.status is not None:
+            self._requester.put_last(self._requester.servers[0])
+
+    async def _find_nodes(self, options: Options) -> None:
+        now_s = time.monotonic()
+        if now_s < self._nodes_read_s + NODES_AGE_S or not self._settings.finds_nodes:
+            return
+        self._nodes_read_s = now_s
+        timeout_s = min(options.get("timeout_s", self.timeout_s), self.attempt_s)
+        try:
+            brokers = await self._requester.ask(CALLS.list_brokers(), {"timeout_s": timeout_s, "retry": False})
+        except KraftError:
+            self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
+            return  # the caller's own request reports the failure if it lasts
+        listeners = {
+            broker["broker_id"]: (broker["http"]["host"], broker["http"]["port"]) for broker in brokers["data"]
+        }
+        self._nodes = usable_nodes(self._settings.servers, listeners, has_login=self._settings.has_login) or self._nodes
+        wanted = [*self._settings.servers, *self._nodes.values()]
+        kept = [server for server in self._requester.servers if server in wanted]
+        self._requester.servers = list(dict.fromkeys([*kept, *wanted]))
+
+    # ---- topics
+
+    def known_size(self, topic: str) -> int | None:
+        """The number of the topic's partitions, if it was read lately."""
+        count, read_s = self._sizes.get(topic, (0, -math.inf))
+        return count if time.monotonic() < read_s + TOPIC_AGE_S else None
+
+    async def size(self, topic: str, **options: Unpack[Options]) -> int:
+        """The number of the topic's partitions; raises Refused if there is no such topic."""
+        if (count := self.known_size(topic)) is None:
+            count = (await self.ask(CALLS.get_topic(topic), **options))["partitions_count"]
+            self._sizes[topic] = count, time.monotonic()
+        return count
+
+    def forget_size(self, topic: str | None = None) -> None:
+        """Read the size of this topic, or of all, again before its next use."""
+        if topic is None:
+            self._sizes.clear()
+        else:
+            self._sizes.pop(topic, None)
+
+    async def create_topic(
+        self, name: str, partitions: int | None, replicas: int | None, settings: Mapping[str, object], *, exist_ok: bool
+    ) -> None:
+        """See `Client.create_topic`."""
+        topic: NewTopic = {
+            "topic_name": name,
+            "partitions_count": partitions,
+            "replication_factor": replicas,
+            "configs": [{"name": key, "value": setting_text(value)} for key, value in settings.items()],
+        }
+        self.forget_size(name)
+        try:
+            await self.ask(CALLS.create_topic(topic), repeatable=exist_ok)
+        except (Refused, OutcomeUnknown) as error:
+            if not exist_ok or error.status not in (400, 403):  # the status of an existing topic, or of a missing right
+                raise
+            try:
+                await self.size(name)
+            except Refused:
+                raise error from None
+
+
+def setting_text(value: object) -> str:
+    """The value of a setting as nodes take it."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def usable_nodes(
+    given: Sequence[Server], listeners: Mapping[int, tuple[str, int]], *, has_login: bool
+) -> dict[int, Server]:
+    """Choose the advertised listeners that the client may use besides the servers that it was given.
+
+    Behind a proxy or a container's mapped port, an advertised address can lead to anything, even to another cluster.
+    So the addresses count only if one of the given servers is among them. A login is never sent unencrypted over a
+    network unless the application has chosen that itself.
+    """
+
+    def place(host: str, port: int) -> tuple[str, int]:
+        return "localhost" if host in LOOPBACK_HOSTS else host.lower(), port
+
+    by_place = {place(server.host, server.port): server for server in given}
+    known = next((by_place[at] for address in listeners.values() if (at := place(*address)) in by_place), None)
+    if known is None:
+        return {}
+    is_local = known.host in LOOPBACK_HOSTS
+    stays_local = is_local and has_login and known.scheme == "http"
+    return {
+        node_id: by_place.get(place(host, port), Server(known.scheme, host, port))
+        for node_id, (host, port) in listeners.items()
+        if (is_local if host in LOOPBACK_HOSTS else not stays_local)
+    }

@@ -1,0 +1,302 @@
+"""Where the cluster is and how to log in: from arguments, else as the `kraft` command finds it.
+
+Invariant: no `repr` and no error shows a password or a token.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import ssl
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+File: TypeAlias = str | os.PathLike[str]
+
+LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
+FIRST_HTTP_PORT: Final = 8082
+FIRST_KAFKA_PORT: Final = 9092
+PORTS_A_NODE: Final = 10
+_PASSWORD_FILE: Final = "sasl.password.file"  # noqa: S105 - a name, no password
+_SYNONYMS: Final = {
+    "sasl.plain.username": "sasl.username",
+    "sasl.plain.password": "sasl.password",
+    "ssl.cafile": "ssl.ca.location",
+    "ssl.truststore.location": "ssl.ca.location",
+}
+
+
+class Server(NamedTuple):
+    """An HTTP listener; `host` has no brackets."""
+
+    scheme: str
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{'https://' if self.scheme == 'https' else ''}{host}:{self.port}"
+
+
+def parse_server(text: str, default_scheme: str = "http") -> Server:
+    """Parse `host`, `host:port`, `[v6]:port`, `http://host:port/` or `https://...`; raises ValueError."""
+    scheme, separator, rest = text.partition("://")
+    if not separator:
+        scheme, rest = default_scheme, text
+    if "@" in rest:  # not repeated in the message, since it may be a password
+        raise ValueError("an address takes no login: give user and password by themselves")
+    rest = rest.rstrip("/")
+    host, colon, port = rest.rpartition(":")
+    if not colon or rest.endswith("]"):
+        host, port = rest, str(FIRST_HTTP_PORT)
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    elif ":" in host:
+        host = ""  # IPv6 without brackets, or a second port
+    if scheme not in ("http", "https") or not host or "/" in host or not port.isdecimal() or not 0 < int(port) <= 65535:
+        raise ValueError(f"{text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082")
+    return Server(scheme, host, int(port))
+
+
+class BaseClient:
+    """The arguments of both clients."""
+
+    _environment: ClassVar[Mapping[str, str]] = os.environ
+    _finds_nodes = True
+
+    def __init__(
+        self,
+        servers: str | Sequence[str] | None = None,
+        *,
+        user: str | None = None,
+        password: str | None = None,
+        token: str | Callable[[], str] | None = None,
+        ca_file: File | None = None,
+        certificate: File | tuple[File, File] | None = None,
+        tls: ssl.SSLContext | None = None,
+        config_file: File | None = None,
+        timeout_s: float = 30.0,
+    ) -> None:
+        """Describe a cluster. Nothing is sent until the first call.
+
+        `servers`: HTTP listeners, as `"a:8082,b:8082"` or `"https://a:8082"`. Without them the client looks at
+        KRAFT_BOOTSTRAP_SERVER, `config_file` and the folder `kraft-data`, and then takes 127.0.0.1:8082.
+        `user` and `password`, or `token`: the login. A function is asked for the token before each request.
+        `ca_file`: the authority to trust, in PEM. `certificate`: the client's own with its key, in one file or two.
+        `tls`: a context to use in place of these two.
+        `config_file`: a file of `kraft client-config`, with servers, login and authority.
+        `timeout_s`: for how long a call goes on trying; `math.inf` waits for the cluster for ever.
+        """
+        self._settings = Settings(
+            servers,
+            self._environment,
+            finds_nodes=self._finds_nodes,
+            user=user,
+            password=password,
+            token=token,
+            ca_file=ca_file,
+            certificate=certificate,
+            tls=tls,
+            config_file=config_file,
+            timeout_s=timeout_s,
+        )
+        self._parts_by_owner: dict[object, Any] = {}
+        """The `Parts` of each process, or event loop, that has used the client."""
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {','.join(map(str, self._settings.servers))}>"
+
+
+class Settings:
+    """The arguments of a client, completed from its file, the environment and the cluster on this machine."""
+
+    def __init__(
+        self,
+        servers: str | Sequence[str] | None,
+        environment: Mapping[str, str],
+        *,
+        finds_nodes: bool,
+        user: str | None,
+        password: str | None,
+        token: str | Callable[[], str] | None,
+        ca_file: File | None,
+        certificate: File | tuple[File, File] | None,
+        tls: ssl.SSLContext | None,
+        config_file: File | None,
+        timeout_s: float,
+    ) -> None:
+        if not timeout_s > 0:
+            raise ValueError(f"timeout_s must be above 0, not {timeout_s}")
+        if token is not None and (user is not None or password is not None):
+            raise ValueError("give either user and password, or a token")
+        if tls is not None and (ca_file or certificate):
+            raise ValueError("give either tls, or ca_file and certificate")
+        self.timeout_s = timeout_s
+        self.finds_nodes = finds_nodes
+        config_file = config_file or environment.get("KRAFT_COMMAND_CONFIG")
+        config = _read_config(Path(config_file)) if config_file else {}
+        asks_for_tls = bool(tls or ca_file or certificate or config.get("security.protocol", "").endswith("SSL"))
+        named = environment.get("KRAFT_BOOTSTRAP_SERVER") if servers is None else servers
+        scheme = "https" if asks_for_tls else "http"
+        if named is not None:
+            self.servers = _parse_servers(named if isinstance(named, str) else ",".join(named), scheme)
+        elif "bootstrap.servers" in config:
+            self.servers = [_beside(kafka) for kafka in _parse_servers(config["bootstrap.servers"], scheme)]
+        else:
+            self.servers, local_config = _local_cluster(scheme)
+            config = local_config | config
+        self._token = token
+        self._basic = None if token is not None else _basic_login(user, password, config, environment)
+        self._tls = tls
+        if tls is None and any(server.scheme == "https" for server in self.servers):
+            authority_file = ca_file or config.get("ssl.ca.location")
+            self._tls = tls_context(authority_file, config.get("ssl.truststore.certificates"), certificate)
+
+    @property
+    def has_login(self) -> bool:
+        """Whether requests carry a secret."""
+        return self._token is not None or self._basic is not None
+
+    def authorization(self, server: Server) -> str | None:  # noqa: ARG002 - the same for all nodes
+        """See `Credentials`."""
+        if self._token is None:
+            return self._basic
+        token = (self._token() if callable(self._token) else self._token).strip()
+        if not (token.isascii() and token.isprintable()):  # the HTTP library would quote it in its error
+            raise ValueError("the token must be one line of ASCII")
+        return f"Bearer {token}"
+
+    def tls_context(self, server: Server) -> ssl.SSLContext:  # noqa: ARG002 - as above
+        """See `Credentials`."""
+        assert self._tls is not None, "the client learns only of nodes with a scheme that it was given"
+        return self._tls
+
+
+def _parse_servers(text: str, scheme: str) -> list[Server]:
+    if "@" in text:  # before it is divided, since a password may have a comma
+        parse_server(text)
+    if servers := [parse_server(address, scheme) for address in text.replace(",", " ").split()]:
+        return list(dict.fromkeys(servers))
+    raise ValueError("the list of servers is empty: name an HTTP listener, such as 127.0.0.1:8082")
+
+
+def _basic_login(
+    user: str | None, password: str | None, config: Mapping[str, str], environment: Mapping[str, str]
+) -> str | None:
+    user = user or environment.get("KRAFT_USER")
+    if user is None:
+        user, password = config.get("sasl.username"), config.get("sasl.password") if password is None else password
+    if user is None:
+        if password is not None:
+            raise ValueError("a password needs a user")
+        return None
+    if password is None:
+        file = environment.get("KRAFT_PASSWORD_FILE") or (
+            user == config.get("sasl.username") and config.get(_PASSWORD_FILE)
+        )
+        password = _first_line(Path(file)) if file else environment.get("KRAFT_PASSWORD")
+    if password is None:
+        raise ValueError(f"the password of {user} is needed: give it, or set KRAFT_PASSWORD_FILE or KRAFT_PASSWORD")
+    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+
+
+def _first_line(path: Path) -> str:
+    return (path.read_text(encoding="utf-8-sig").splitlines() or [""])[0]
+
+
+def tls_context(file: File | None, text: str | None, certificate: File | tuple[File, File] | None) -> ssl.SSLContext:
+    """Trust as nodes do: each given certificate counts by itself, and no version of Python demands more."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        if file or text:
+            context.load_verify_locations(cafile=file, cadata=None if file else text)
+        else:
+            context.load_default_certs()
+    except OSError as error:  # its message does not name the file
+        raise ValueError(f"the authority to trust ({file or 'in config_file'}): {error.strerror}") from None
+    try:
+        if certificate is not None:
+            context.load_cert_chain(*(certificate if isinstance(certificate, tuple) else (certificate,)))
+    except OSError as error:
+        raise ValueError(f"the certificate with its key ({certificate}): {error.strerror}") from None
+    return context
+
+
+# ---- the file of `kraft client-config`
+
+
+def _read_config(path: Path) -> dict[str, str]:
+    """Read the settings for Java, librdkafka or kafka-python, under the names that librdkafka has for them."""
+    config: dict[str, str] = {}
+    for line in path.read_text(encoding="utf-8-sig").splitlines():
+        key, _, value = (part.strip() for part in line.partition("="))
+        if "_" in key and value.startswith('"'):
+            key, value = key.replace("_", "."), json.loads(value.removesuffix(","))
+        elif key.startswith(("sasl.jaas", "ssl.truststore")):
+            value = _unescape(value)
+        config[_SYNONYMS.get(key, key)] = value
+    for name, quoted in re.findall(
+        r'\b(username|password)\s*=\s*"((?:[^"\\]|\\.)*)"', config.get("sasl.jaas.config", "")
+    ):
+        config[f"sasl.{name}"] = _unescape(quoted)
+    if not config.keys() & {"bootstrap.servers", "security.protocol"}:
+        raise ValueError(f"{path} has no bootstrap.servers: write it with kraft client-config --for python")
+    config["security.protocol"] = config.get("security.protocol", "").upper()
+    return config
+
+
+def _unescape(text: str) -> str:
+    """Undo the escapes of Java, which writes a character beyond 16 bits as two."""
+
+    def character(escape: re.Match[str]) -> str:
+        return chr(int(escape[1][1:], 16)) if len(escape[1]) > 1 else {"n": "\n", "t": "\t"}.get(escape[1], escape[1])
+
+    return re.sub(r"\\(u[0-9a-fA-F]{4}|.)", character, text).encode("utf-16", "surrogatepass").decode("utf-16")
+
+
+def _beside(kafka: Server) -> Server:
+    """The HTTP listener beside a Kafka listener: that of a node on this machine, else at the usual distance."""
+    cluster = _local_description()
+    own_hosts = (*LOOPBACK_HOSTS, (cluster.get("secure") or {}).get("host"))
+    for node in cluster.get("nodes", ()):
+        if node["kafka_port"] == kafka.port and kafka.host in own_hosts:
+            return kafka._replace(port=node["http_port"])
+    distance = kafka.port - FIRST_KAFKA_PORT
+    if 0 <= distance < 1000 and distance % PORTS_A_NODE == 0:
+        return kafka._replace(port=FIRST_HTTP_PORT + distance)
+    raise ValueError(f"the file names the Kafka listener {kafka.host}:{kafka.port}: give the HTTP listeners as servers")
+
+
+# ---- the cluster of `kraft up`
+
+
+def _local_folder() -> Path:
+    return Path(os.environ.get("KRAFT_DATA_DIR", "kraft-data"))
+
+
+def _local_description() -> dict[str, Any]:
+    try:
+        description: dict[str, Any] = json.loads((_local_folder() / "cluster.json").read_text(encoding="utf-8"))
+    except (FileNotFoundError, NotADirectoryError):
+        return {}
+    return description
+
+
+def _local_cluster(scheme: str) -> tuple[list[Server], dict[str, str]]:
+    """Its listeners, and for a secure one its authority, its administrator and the file of the password."""
+    cluster, security = _local_description(), _local_folder() / "security"
+    ports = [node["http_port"] for node in cluster.get("nodes", ())] or [FIRST_HTTP_PORT]
+    if cluster.get("secure") is None:
+        return [Server(scheme, "127.0.0.1", port) for port in ports], {}
+    return [Server("https", "127.0.0.1", port) for port in ports], {
+        "ssl.ca.location": str(security / "ca.pem"),
+        "sasl.username": "admin",
+        _PASSWORD_FILE: str(security / "admin-password"),
+    }

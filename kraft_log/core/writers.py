@@ -1,0 +1,91 @@
+"""Sends atomic batches under a writer's name and sequence, with which a repetition gets the first answer."""
+
+from __future__ import annotations
+
+import base64
+import os
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from kraft_log.core.producer import to_row
+from kraft_log.core.session import CALLS
+from kraft_log.errors import Refused
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import AtomicBatchRequest, AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets
+    from kraft_log.core.session import Session
+    from kraft_log.records import Message
+
+
+def to_entry(topic: str, message: Message, *, schema: bool) -> AtomicBatchRequestEntry:
+    """Convert a message; raises TypeError or ValueError."""
+    row = to_row(message, schema=schema)
+    entry: AtomicBatchRequestEntry = {"topic_name": topic}
+    if row.value is not None and schema:
+        # The text goes into the request as it is, so it must be one JSON document. Data without a type is encoded.
+        try:
+            entry["value"] = {"data": msgspec.json.decode(row.value, type=msgspec.Raw)}
+        except msgspec.DecodeError as error:
+            raise ValueError(f"with schema=True bytes must be JSON: {error}") from None
+    elif row.value is not None:
+        entry["value"] = _binary(row.value)
+    if row.key is not None:
+        entry["key"] = _binary(row.key)
+    if row.headers:
+        entry["headers"] = [{"name": header.name, "value": _base64(header.value)} for header in row.headers]
+    if message.partition is not None:
+        entry["partition_id"] = message.partition
+    if row.timestamp is not None:
+        entry["timestamp"] = row.timestamp
+    return entry
+
+
+def _binary(content: bytes) -> Any:
+    return {"type": "BINARY", "data": _base64(content)}
+
+
+def _base64(content: bytes | None) -> str | None:
+    return None if content is None else base64.b64encode(content).decode()
+
+
+class Writers:
+    """A writer has one batch at a time, and the cluster remembers it for days, so idle writers are used again."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._idle: list[tuple[str, int]] = []
+
+    async def write(
+        self,
+        entries: list[AtomicBatchRequestEntry],
+        offsets: ConsumedOffsets | None = None,
+        timeout_s: float | None = None,
+    ) -> AtomicBatchResponse:
+        """Write all or none, once; raises KraftError."""
+        if not entries and offsets is None:
+            return {"successes": [], "duplicate": False, "is_readable": True}
+        try:
+            writer, sequence = self._idle.pop()
+        except IndexError:
+            writer, sequence = f"python-{os.urandom(12).hex()}", 1
+        request: AtomicBatchRequest = {
+            "atomic": True,
+            "entries": entries,
+            "writer": writer,
+            "sequence": sequence,
+            "offsets": offsets,
+        }
+        session = self._session
+        call = CALLS.produce_records_atomically(
+            {"atomic": True, "entries": []}, timeout=max(1, int(session.attempt_s * 900))
+        )
+        call = call._replace(body=msgspec.json.encode(request), is_repeatable=True)
+        # After any other end the batch may still be under way, so its writer gets no further one.
+        try:
+            answer = await session.ask(call, attempt_s=session.attempt_s, timeout_s=timeout_s or session.timeout_s)
+        except Refused:
+            self._idle.append((writer, sequence + 1))
+            raise
+        self._idle.append((writer, sequence + 1))
+        return answer

@@ -1,0 +1,117 @@
+"""Cancellation, a fork, a killed leader and a cluster that is away break nothing."""
+
+import asyncio
+import itertools
+import subprocess
+import sys
+
+import pytest
+
+from kraft_log import AsyncClient, Unavailable
+from kraft_log.testing import async_cluster
+from tests.python.both_clients import values
+
+FORKING = """
+import asyncio, os, sys
+from kraft_log import AsyncClient, Client
+servers, topic = sys.argv[1:]
+with Client(servers) as kraft:
+    kraft.send(topic, "before")
+    with kraft.consume(topic, group=topic) as records:
+        next(records)
+        if (child := os.fork()) == 0:
+            kraft.send_many(topic, ["child"] * 3)
+            sys.exit(0)  # leaves both blocks
+        kraft.send_many(topic, ["parent"] * 3)
+        assert os.waitpid(child, 0)[1] == 0
+        assert len(kraft.api.list_consumers(topic)["data"]) == 1
+async def in_child():
+    async with kraft:
+        await kraft.send(topic, "async child")
+async def in_parent():
+    async with kraft:
+        await kraft.send(topic, "async parent")
+        if (child := os.fork()) == 0:
+            asyncio.run(in_child())
+            os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
+        await kraft.send(topic, "async parent")
+kraft = AsyncClient(servers)
+asyncio.run(in_parent())
+"""
+
+
+def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_cluster, topic):
+    subprocess.run([sys.executable, "-c", FORKING, kraft_cluster.http_servers, topic], check=True, timeout=60)
+    expected = ["before", *["child", "parent"] * 3, "async child", *["async parent"] * 2]
+    assert sorted(expected) == sorted(values(kraft_client.read(topic)))
+
+
+async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_never(kraft_cluster, topic):
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        sends = []
+        for number in range(600):
+            sends.append(asyncio.create_task(kraft.send(topic, number, key="k")))
+            await asyncio.sleep(0)
+            if number % 3 == 0:
+                sends[number - number % 7].cancel()
+        await asyncio.wait(sends)
+        stored = [record.json() async for record in kraft.read(topic)]
+    assert sorted(set(stored)) == stored
+    assert all(number == stored[send.result().offset] for number, send in enumerate(sends) if not send.cancelled())
+
+
+async def test_a_cancelled_wait_for_a_record_loses_none(kraft_cluster, topic):
+    async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as consumer:
+        for records in (consumer, kraft.read(topic, follow=True)):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(records), 0.05)
+        await kraft.send(topic, "a")
+        assert ["a", "a"] == values([await anext(consumer), await anext(records)])
+
+
+async def test_closing_waits_for_sends_that_no_task_awaits(kraft_client, kraft_cluster, topic):
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        sends = [asyncio.create_task(kraft.send(topic, number)) for number in range(3)]
+    assert ["0", "1", "2"] == values(kraft_client.read(topic))
+    await asyncio.gather(*sends)
+
+
+@pytest.mark.long
+async def test_memory_and_time_are_bounded_while_the_cluster_is_away(monkeypatch):
+    monkeypatch.setattr("kraft_log.core.producer.WAITING_BYTES_MAX", 2**20)
+    async with async_cluster() as cluster, AsyncClient(cluster.http_servers, timeout_s=4) as kraft:
+        topic = await cluster.create_topic()
+        await kraft.send(topic, "a")
+        await cluster.pause(1)
+        waiting = [asyncio.create_task(kraft.send(topic, bytes(400_000))) for _ in range(5)]
+        await asyncio.wait(waiting, timeout=1.5)
+        with pytest.raises(Unavailable, match="wait for the cluster already"):
+            await kraft.send(topic, "b")
+        errors = await asyncio.wait_for(asyncio.gather(*waiting, return_exceptions=True), 10)
+        assert ["OutcomeUnknown", *["Unavailable"] * 4] == [type(error).__name__ for error in errors]
+        await cluster.resume(1)
+        await kraft.send(topic, "c")
+        assert ["a", "c"] == [record.text async for record in kraft.read(topic) if len(record.value) == 1]
+
+
+@pytest.mark.long
+@pytest.mark.kraft(nodes=3, settings={"broker.session.timeout.ms": 3000})
+def test_a_killed_leader_or_coordinator_is_not_the_callers_business(connect, kraft_cluster):
+    """The client knows one node, and that one dies too."""
+    kraft = connect(kraft_cluster.http_url, timeout_s=60)
+    source, target = kraft_cluster.create_topic(), kraft_cluster.create_topic()
+    numbers, jobs = itertools.count(), set()
+    with kraft.consume(source, group=source) as records:
+        for node in (1, 2, 3):
+            kraft.send(source, next(numbers))
+            kraft_cluster.kill(node)
+            last = kraft.send(source, next(numbers))
+            for record in records:
+                with kraft.atomic(commit=records) as batch:
+                    batch.send(target, record.value)
+                if batch.is_written and record.offset == last.offset:
+                    break
+            kraft.work(source, lambda job: jobs.add(job.text), group=target, drain=True)
+            kraft_cluster.start(node)
+    assert list("012345") == values(kraft.read(source)) == values(kraft.read(target)) == sorted(jobs)

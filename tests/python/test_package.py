@@ -1,0 +1,113 @@
+"""What needs no cluster: the generated files, the twins' signatures, the imports, the rules for retries and nodes.
+
+The errors of a request never hide that an attempt may have changed something (S15).
+"""
+
+import inspect
+import json
+import subprocess
+import sys
+
+import pytest
+
+import kraft_log
+from kraft_log import AsyncClient, Client, OutcomeUnknown, Refused, Unavailable
+from kraft_log.core.calls import Answer, Call
+from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.session import usable_nodes
+from kraft_log.core.settings import parse_server
+from scripts.python_api import generated
+
+
+def test_the_generated_files_are_current():
+    stale = [path.name for path, source in generated().items() if source != path.read_text(encoding="utf-8")]
+    assert not stale, "run scripts/check --fix"
+
+
+def test_both_clients_have_the_same_methods_with_the_same_arguments():
+    def surface(client):
+        methods = inspect.getmembers(client, inspect.isfunction)
+        return {
+            name: [
+                (argument.name, argument.kind, argument.default)
+                for argument in inspect.signature(method).parameters.values()
+            ]
+            for name, method in methods
+            if not name.startswith("_")
+        }
+
+    assert surface(Client) == surface(AsyncClient)
+    assert all(getattr(kraft_log, name).__name__ == name for name in kraft_log.__all__)
+
+
+def test_the_blocking_client_imports_nothing_slow():
+    program = "import sys; from kraft_log import Client; Client('a').api; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert not {"aiohttp", "asyncio", "pydantic", "kraft_log.api_types"}.intersection(modules)
+
+
+def error(status, **fields):
+    return Answer(status, {}, json.dumps({"message": "no", **fields}).encode())
+
+
+REFUSED, BROKEN = NoAnswerError("a", "refused", is_sent=False), NoAnswerError("a", "broken", is_sent=True)
+READ = Call("GET", "/")
+WRITE = Call("POST", "/", is_write=True, is_repeatable=False)
+IDEMPOTENT = WRITE._replace(is_repeatable=True)
+
+
+@pytest.mark.parametrize(
+    ("call", "failures", "expected"),
+    [
+        (READ, [BROKEN, error(503, outcome="unknown"), error(404)], Refused),
+        (READ, [REFUSED, REFUSED], Unavailable),
+        (WRITE, [REFUSED, error(503, outcome="not_written"), error(429), error(507)], Unavailable),
+        (WRITE, [error(503), BROKEN], OutcomeUnknown),
+        (WRITE, [error(503, outcome="unknown")], OutcomeUnknown),
+        (WRITE, [error(500, error_code=50002)], Refused),
+        (WRITE, [error(504)], OutcomeUnknown),
+        (IDEMPOTENT, [BROKEN, error(403)], OutcomeUnknown),
+        (IDEMPOTENT, [error(503, outcome="unknown"), REFUSED, REFUSED], OutcomeUnknown),
+    ],
+)
+def test_only_the_last_failure_ends_a_request_and_doubt_is_never_forgotten(call, failures, expected):
+    attempts = Attempts(call, {}, servers_count=2, timeout_s=30, now_s=0)
+
+    def meet(failure):
+        (attempts.on_refusal if isinstance(failure, Answer) else attempts.on_silence)(failure, 1)
+
+    for failure in failures[:-1]:
+        meet(failure)
+    with pytest.raises(expected):
+        meet(failures[-1])
+
+
+@pytest.mark.parametrize(
+    ("given", "advertised", "expected"),
+    [
+        ("localhost:1", ["127.0.0.1:1", "127.0.0.1:2"], ["localhost:1", "127.0.0.1:2"]),
+        ("https://a:1", ["a:1", "b:1", "localhost:2"], ["https://a:1", "https://b:1"]),
+        ("localhost:5000", ["localhost:8082"], []),
+        ("proxy:1", ["a:1", "b:1"], []),
+        ("localhost:1", ["localhost:1", "b:1"], ["localhost:1"]),
+    ],
+)
+def test_a_login_goes_only_to_addresses_that_surely_are_this_clusters(given, advertised, expected):
+    listeners = {node_id: parse_server(address)[1:] for node_id, address in enumerate(advertised)}
+    assert expected == [*map(str, usable_nodes([parse_server(given)], listeners, has_login=True).values())]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"servers": "https://a:ses,ame@b"},
+        {"servers": ""},
+        {"password": "sesame"},
+        {"user": "a", "token": "sesame"},
+        {"timeout_s": 0},
+    ],
+)
+def test_bad_arguments_are_refused_without_their_secret(arguments):
+    with pytest.raises(ValueError) as failure:
+        Client(**arguments)
+    assert "ses" not in str(failure.value)

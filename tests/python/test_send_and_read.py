@@ -1,0 +1,192 @@
+"""Both clients write each record once and in order, read it back, and say exactly what a failure has left."""
+
+import dataclasses
+import datetime as dt
+import json
+import math
+from concurrent.futures import ThreadPoolExecutor
+
+import pydantic
+import pytest
+
+from kraft_log import Message, OutcomeUnknown, Progress, Refused, Unavailable
+from tests.cli.closed_port import closed_port
+from tests.python.both_clients import values
+from wire.partitioner import partition_for_key
+
+NOW_MS = int(dt.datetime.now(dt.UTC).timestamp()) * 1000
+ORDER_SCHEMA = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
+
+
+@dataclasses.dataclass
+class Order:
+    id: int
+
+
+class Payment(pydantic.BaseModel):
+    paid_on: dt.date = pydantic.Field(alias="paidOn")
+
+
+def test_values_keys_and_headers_come_back_as_bytes(kraft, topic):
+    payment = Payment(paidOn=dt.date(2026, 1, 2))
+    sent = [b"\xff\0", "grüße", None, "", {"id": 1}, Order(2), payment, [payment], 0]
+    assert len(sent) == kraft.send_many(topic, sent)
+    receipt = kraft.send(
+        topic, bytearray(b"x"), key=7, headers={"trace": "7", "raw": b"\xff", "null": None}, timestamp=NOW_MS
+    )
+    *records, last = kraft.read(topic)
+    paid = b'{"paidOn":"2026-01-02"}'
+    stored = [b"\xff\0", "grüße".encode(), None, b"", b'{"id":1}', b'{"id":2}', paid, b"[%b]" % paid, b"0"]
+    assert stored == [record.value for record in records]
+    assert (None, Order(2), payment) == (records[2].json(), records[5].json(Order), records[6].json(Payment))
+    assert (topic, 0, 9) == receipt == (last.topic, last.partition, last.offset)
+    assert (b"7", {"trace": b"7", "raw": b"\xff", "null": None}, NOW_MS) == (last.key, last.headers, last.timestamp)
+    with pytest.raises(ValueError, match="offset 1 of"):
+        records[1].json()
+
+
+def test_a_key_has_kafkas_partition_and_keeps_its_order(kraft, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=5)
+    kraft.send_many(topic, (Message(number, key="k" * (number % 23)) for number in range(12_000)))
+    by_key = {}
+    for record in kraft.read(topic):
+        assert partition_for_key(record.key, 5) == record.partition
+        by_key.setdefault(len(record.key), []).append(record.json())
+    assert {length: list(range(length, 12_000, 23)) for length in range(23)} == by_key
+
+
+def test_concurrent_sends_share_requests_and_a_bad_record_fails_alone(connect, proxy, kraft_cluster):
+    kraft, topic = connect(proxy.address), kraft_cluster.create_topic(configs={"max.message.bytes": 10_000})
+    with ThreadPoolExecutor(32) as threads:
+        sends = [threads.submit(kraft.send, topic, "x" * 20_000 if number == 100 else number) for number in range(200)]
+    assert 413 == sends.pop(100).exception().status
+    stored = {record.offset: record.json() for record in kraft.read(topic)}
+    assert [*range(100), *range(101, 200)] == [stored.pop(send.result().offset) for send in sends]
+    assert not stored
+    assert sum("POST" in request for request in proxy.requests) < 150
+
+
+def test_a_send_is_written_once_over_lost_answers_and_refusals(connect, proxy, topic, kraft_cluster):
+    kraft = connect(proxy.address)
+    proxy.losses += ["/producers", "/records", "/records", "/records"]
+    assert 0 == kraft.send(topic, "a").offset
+    kraft_cluster.fail_next("produce", "NOT_ENOUGH_REPLICAS", times=2)
+    assert 1 == kraft.send(topic, "b").offset
+    assert ([], ["a", "b"]) == (proxy.losses, values(kraft.read(topic)))
+
+
+def test_after_an_unknown_outcome_the_next_record_is_not_taken_for_a_repetition(connect, proxy, topic):
+    kraft = connect(proxy.address, timeout_s=2)
+    kraft.send(topic, "a")
+    proxy.losses += ["/records"] * 1000
+    with pytest.raises(OutcomeUnknown) as failure:
+        kraft.send_many(topic, ["b", "c"])
+    assert Progress(0, (), (0, 1)) == failure.value.progress
+    proxy.losses.clear()
+    kraft.send_many(topic, ["d", "e"])
+    assert list("abcde") == values(kraft.read(topic))
+
+
+def test_a_failed_send_many_says_what_is_written(kraft, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=2, configs={"max.message.bytes": 1_000})
+    texts = ["a" * 600, "b", "c" * 600, "d" * 2_000, "e", "f"]
+    with pytest.raises(Refused) as failure:
+        kraft.send_many(topic, [Message(text, partition=int(text in "be")) for text in texts])
+    assert Progress(3, (4,), ()) == failure.value.progress
+    assert list("abce") == sorted(text[0] for text in values(kraft.read(topic)))
+
+
+def test_what_came_before_a_bad_message_is_written(kraft, topic):
+    with pytest.raises(TypeError, match="has written the 2 messages"):
+        kraft.send_many(topic, ["a", "b", object(), "c"])
+    with pytest.raises(TypeError, match="use send"):
+        kraft.send_many(topic, {"id": 1})
+    assert ["a", "b"] == values(kraft.read(topic))
+
+
+def test_errors_say_whether_to_try_again(kraft, connect, topic):
+    with pytest.raises(Refused, match="does not exist") as missing:
+        kraft.send("missing", "x")
+    assert 40401 == missing.value.code
+    with pytest.raises(Refused, match="no partition 3"):
+        kraft.send(topic, "x", partition=3)
+    with pytest.raises(Refused, match="exists"):
+        kraft.create_topic(topic)
+    kraft.create_topic(topic, partitions=9, exist_ok=True)
+    with pytest.raises(Refused, match="nonsense"):
+        kraft.create_topic("other", configs={"nonsense": 1}, exist_ok=True)
+    with pytest.raises(Unavailable, match="connection refused"):
+        connect(f"127.0.0.1:{closed_port()}").send(topic, "x")
+
+
+def test_a_request_that_is_not_repeatable_is_sent_once(connect, proxy, kraft_cluster):
+    kraft, topic = connect(proxy.address, timeout_s=math.inf), kraft_cluster.create_topic()
+    proxy.losses += ["GET /v3/clusters/-/topics", "DELETE"]
+    assert 1 == kraft.api.get_topic(topic)["partitions_count"]
+    with pytest.raises(OutcomeUnknown, match="may have carried out"):
+        kraft.api.delete_topic(topic)
+    assert 1 == sum(request.startswith("DELETE") for request in proxy.requests)
+
+
+def test_a_list_has_all_its_pages(kraft, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=5)
+    assert [*range(5)] == [row["partition_id"] for row in kraft.api.list_all_partitions(topic=topic, limit=2)["data"]]
+    assert 2 == len(kraft.api.using(first_page=True).list_all_partitions(topic=topic, limit=2)["data"])
+
+
+def test_a_read_starts_where_it_is_asked_to_and_ends_at_the_end_that_it_met(kraft, topic):
+    assert [] == list(kraft.read(topic))
+    kraft.send_many(topic, [Message(letter, timestamp=NOW_MS + 1000 * index) for index, letter in enumerate("abc")])
+    second = dt.datetime.fromtimestamp(NOW_MS / 1000 + 0.5, dt.UTC)
+    for start in (1, {0: 1}, second):
+        assert ["b", "c"] == values(kraft.read(topic, start=start))
+    assert [] == list(kraft.read(topic, start="latest")) == list(kraft.read(topic, start=3))
+    with pytest.raises(Refused) as beyond:
+        list(kraft.read(topic, start=9))
+    assert 3 == beyond.value.details["latest_offset"]
+    records = kraft.read(topic)
+    assert "a" == next(records).text
+    kraft.send(topic, "d")
+    assert ["b", "c"] == values(records)
+
+
+def test_a_following_read_gets_new_records(kraft, topic):
+    kraft.send(topic, b"\xff", headers={"h": "1"})
+    records = kraft.read(topic, follow=True)
+    assert next(kraft.read(topic)) == next(records)
+    kraft.send(topic, "b")
+    assert "b" == next(records).text
+
+
+def test_a_batch_is_written_once_or_not_at_all(connect, proxy, topic, kraft_cluster):
+    kraft, other = connect(proxy.address), kraft_cluster.create_topic()
+    with pytest.raises(ZeroDivisionError), kraft.atomic() as batch:  # noqa: PT012 - the block is the subject
+        batch.send(topic, "never")
+        raise ZeroDivisionError
+    with pytest.raises(Refused), kraft.atomic() as batch:  # noqa: PT012 - as above
+        batch.send(topic, "never")
+        batch.send("missing", "never")
+    proxy.losses.append("records:batch")
+    with kraft.atomic() as batch:
+        batch.send(topic, "a", key="k", headers={"h": None})
+        batch.send(other, None)
+    assert [(topic, 0, 0), (other, 0, 0)] == batch.receipts
+    assert [(b"k", b"a", {"h": None})] == [(record.key, record.value, record.headers) for record in kraft.read(topic)]
+    assert [None] == [record.value for record in kraft.read(other)]
+
+
+def test_a_node_encodes_and_decodes_by_the_topics_schema(kraft, topic):
+    kraft.api.register_schema(f"{topic}-value", {"schema": json.dumps(ORDER_SCHEMA)})
+    kraft.send(topic, Order(1), schema=True)
+    with pytest.raises(Refused, match="does not fit the schema"):
+        kraft.send(topic, {"id": "two"}, schema=True)
+    kraft.send_many(topic, [{"id": 2}], schema=True)
+    with kraft.atomic() as batch:
+        batch.send(topic, Order(3), schema=True)
+    assert [Order(1), Order(2), Order(3)] == [record.json(Order) for record in kraft.read(topic, schema=True)]
+    assert {0} == {record.value[0] for record in kraft.read(topic)}
+    with kraft.consume(topic, group=topic, schema=True) as records:
+        assert {"id": 1} == next(records).json()
+    jobs = []
+    kraft.work(topic, lambda job: jobs.append(job.json()["id"]), group=f"{topic}-queue", drain=True, schema=True)
+    assert [1, 2, 3] == jobs
