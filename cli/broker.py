@@ -5,26 +5,27 @@ node of this machine `kraft down --node ID --remove` does all three.
 """
 
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 import click
 
 from cli.client.cluster_partitions import (
-    Row,
     check_brokers,
     endpoint_text,
     list_brokers,
     list_partitions,
     parse_broker_ids,
 )
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
-from cli.client.voters import QUORUM, can_change_voters, mark_drained, release_votes, voter_ids
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.voters import can_change_voters, mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
+from cli.partitions.reassignment_watch import MoveRow
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, print_document, print_rows
+from kraft_log.api_types import BrokerData
 from metadata.reassignment_plan import Move
 
 COMMANDS: Final = {
@@ -35,14 +36,14 @@ COMMANDS: Final = {
 POLL_S: Final = 0.2
 
 
-def state_of(broker: Mapping[str, Any]) -> str:
+def state_of(broker: BrokerData) -> str:
     """`in service`, `down` (fenced: no heartbeats, or starting), `stopping` or `drained`."""
     if broker["is_fenced"] or broker["is_draining"]:
         return "down" if broker["is_fenced"] else "stopping"
     return "drained" if broker.get("is_drained") else "in service"
 
 
-def _lag_text(row: Mapping[str, Any]) -> str | None:
+def _lag_text(row: BrokerData) -> str | None:
     total = row["lag_offsets_total"]
     return None if total is None else f"{total:,}"
 
@@ -106,7 +107,7 @@ def drain(
         throttle=throttle,
         waits=waits,
     )
-    quorum = client.get(QUORUM)
+    quorum = client.api.get_quorum()
     if voting := sorted(set(broker_ids).intersection(voter_ids(quorum))):
         if quorum.get("wanted_voters") and waits:
             release_votes(client, voting)
@@ -127,10 +128,10 @@ def drain_brokers(
     replication_factor: int | None = None,
     throttle: int | str | None = None,
     waits: bool = True,
-) -> list[Row]:
+) -> list[MoveRow]:
     """Move all replicas off these brokers, also of partitions created meanwhile; returns the moves."""
     check_brokers(list_brokers(client), broker_ids, must_serve=False)
-    done: list[Row] = []
+    done: list[MoveRow] = []
 
     def planned_moves() -> list[Move] | None:
         rows = [row for row in list_partitions(client) if {*broker_ids} & {*row["replica_ids"]}]
@@ -178,7 +179,7 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
     if can_change_voters(client):
         release_votes(client, [broker_id])
     try:
-        client.request("DELETE", f"{CLUSTER}/brokers/{broker_id}", repeatable=True)
+        client.api.delete_broker(broker_id)
     except RequestFailure as failure:
         if failure.exit_code is not ExitCode.NOT_FOUND:  # an earlier attempt removed it
             raise

@@ -1,22 +1,24 @@
 """`kraft client-config`: what an application needs to reach the cluster, ready to paste."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from broker.file_writing import write_file
 from cli.client.bootstrap import Server, servers
 from cli.client.client_properties import certificates_in
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.security.client_settings import LANGUAGES, PLACEHOLDER, Connection
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.output import print_data
+from kraft_log.api_types import ClusterData, ListenerData
+from kraft_log.core.session import CALLS
 
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
 """Those with a user and a password, the best first."""
@@ -88,7 +90,7 @@ def client_config(
     if authority_file is not None and ca_file is None and language != "java":
         invocation.notice(f"Other users and machines need a copy of {authority_file}: say where with --ca-file.")
     if language == "curl":
-        invocation.notice(f"Use it: curl -K FILE {cluster['http_servers'][0]}{CLUSTER}/topics")
+        invocation.notice(f"Use it: curl -K FILE {cluster['http_servers'][0]}{CALLS.list_topics().target}")
 
 
 def _application_login(invocation: Invocation, user: str) -> Login:
@@ -106,11 +108,11 @@ def _write(lines: Sequence[str], output: str | None) -> None:
         write_file(Path(output), "\n".join([*lines, ""]).encode(), is_private=True)
 
 
-def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, Mapping[str, Any]]:
+def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, ClusterData]:
     """The server that answered and its cluster; logs in as the application if the operator has no login."""
     client = HttpClient(known)
     try:
-        return client.server, client.get(CLUSTER)
+        return client.server, client.api.get_cluster()
     except RequestFailure as refused:
         if refused.exit_code is not ExitCode.DENIED or login is None or client.server.access.login is not None:
             raise
@@ -119,7 +121,7 @@ def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, Map
     return _describe([server._replace(access=replace(server.access, login=login)) for server in known], None)
 
 
-def _listener(listeners: Sequence[Mapping[str, Any]], name: str | None) -> Mapping[str, Any]:
+def _listener(listeners: Sequence[ListenerData], name: str | None) -> ListenerData:
     """The listener of this name, else the first that is not only for replication."""
     if not listeners:
         raise Failure("the cluster has no Kafka listener", ExitCode.NOT_FOUND)

@@ -1,11 +1,11 @@
 """`kraft cluster`: the version of the cluster's metadata, the last step of an upgrade, and that of a move."""
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import click
 
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -20,7 +20,6 @@ KEEPING_ADVICE: Final = """\
 The cluster changes neither voters nor replicas by itself until you ask:
   kraft quorum keep 3             # three voters; one that is lost is replaced
   kraft partition keep repair     # the replicas of a lost broker are restored"""
-PATH: Final = f"{CLUSTER}/metadata-version"
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -54,7 +53,7 @@ def upgrade() -> None:
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
             "There is no way back to the release before."
         )
-        client.send("PUT", PATH, {"version": found["latest_version"]}, repeatable=True)
+        client.api.update_metadata_version({"version": found["latest_version"]})
         found = _read(client)
         invocation.notice(KEEPING_ADVICE)
     print_document(invocation, found, [state_text(found)])
@@ -71,7 +70,7 @@ def confirm() -> None:
     client = HttpClient.of(invocation)
     if invocation.may_ask:
         invocation.confirm(f"Is the cluster at {client.server} the only copy that will ever use its store again?")
-    had_moved = client.request("POST", f"{CLUSTER}/remote-storage:confirm", repeatable=True).document()["had_moved"]
+    had_moved = client.api.confirm_places()["had_moved"]
     text = "Confirmed: the cluster uses its store again." if had_moved else "The cluster needed no confirmation."
     print_document(invocation, {"had_moved": had_moved}, [text])
 
@@ -84,7 +83,7 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
     for broker in list_brokers(client) if version < OPERATIONS_METADATA_VERSION else ():
         node = f"node {broker['broker_id']}"
         try:
-            rows = client.get_list(f"{CLUSTER}/brokers/{broker['broker_id']}/configs")
+            rows = client.api.list_broker_configs(broker["broker_id"])["data"]
         except Failure as failure:
             click.echo(f"kraft: warning: can't check {AUDIENCE_KEY} of {node}: {failure.message}", err=True)
             continue
@@ -93,32 +92,44 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
             click.echo(f"kraft: warning: {node}: {WITHOUT_AUDIENCE}", err=True)
 
 
-def read_version(client: HttpClient) -> dict[str, Any] | None:
+class Versions(TypedDict):
+    """What commands print of the metadata's version."""
+
+    version: int
+    latest_version: int
+    older_broker_ids: list[int]
+
+
+def read_version(client: HttpClient) -> Versions | None:
     """The metadata version; None if the node runs a release that has no other."""
     try:
-        document = client.get(PATH)
+        document = client.api.get_metadata_version()
     except RequestFailure as failure:
         if failure.exit_code is ExitCode.NOT_FOUND:
             return None
         raise
-    return {name: document[name] for name in ("version", "latest_version", "older_broker_ids")}
+    return Versions(
+        version=document["version"],
+        latest_version=document["latest_version"],
+        older_broker_ids=document["older_broker_ids"],
+    )
 
 
-def _read(client: HttpClient) -> dict[str, Any]:
+def _read(client: HttpClient) -> Versions:
     found = read_version(client)
     if found is None:
         raise Failure(f"the node at {client.server} runs an older release: upgrade it first")
     return found
 
 
-def state_text(found: dict[str, Any]) -> str:
+def state_text(found: Versions) -> str:
     if found["version"] >= found["latest_version"]:
         return f"The cluster has the latest metadata version, {found['version']}."
     next_step = _older_text(found) if found["older_broker_ids"] else "To complete the upgrade: kraft cluster upgrade"
     return f"The cluster has metadata version {found['version']} of {found['latest_version']}. {next_step}"
 
 
-def _older_text(found: dict[str, Any]) -> str:
+def _older_text(found: Versions) -> str:
     first, *others = found["older_broker_ids"]
     nodes = f"Nodes {', '.join(map(str, [first, *others]))} run" if others else f"Node {first} runs"
     return f"{nodes} an older release"

@@ -3,15 +3,15 @@
 import contextlib
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import without_links
+from cli.client.cluster_partitions import OfPartition, name_of, without_links
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.configs import change_or_show
 from cli.client.deletion import delete_each
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -22,6 +22,7 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, age, print_rows
 from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
+from kraft_log.api_types import ConsumerGroupData, ConsumerLagData, GroupOffsetReset, GroupPartition, SharePartitionData
 
 _HERE: Final = "cli.group"
 COMMANDS: Final = {
@@ -32,9 +33,9 @@ COMMANDS: Final = {
     "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
     "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
 }
-GROUPS: Final = f"{CLUSTER}/consumer-groups"
 SHARE: Final = "SHARE"
-Row = dict[str, Any]
+Row = Mapping[str, object]
+"""A line of a table, or an element of the output in JSON."""
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -42,16 +43,12 @@ def group() -> None:
     """List, describe, configure, seek and delete groups, and try dead letters again."""
 
 
-def _path(name: str) -> str:
-    return f"{GROUPS}/{segment(name)}"
-
-
 def _start() -> tuple[Invocation, HttpClient]:
     invocation = current()
     return invocation, HttpClient.of(invocation)
 
 
-def _type_of(row: Mapping[str, Any]) -> str:
+def _type_of(row: ConsumerGroupData) -> str:
     return f"{row['type']} (mixed)" if row["is_mixed_consumer_group"] else str(row["type"])
 
 
@@ -77,8 +74,9 @@ _LIST_COLUMNS: Final = (
 def list_groups(*, state: str | None, kind: str | None) -> None:
     """List groups; with -q their names only."""
     invocation, client = _start()
-    query = "" if state is None else f"?state={segment(state.replace('-', '_'))}"
-    rows = [without_links(found) for found in client.get_list(GROUPS + query)]
+    rows = [
+        without_links(row) for row in client.api.list_consumer_groups(state=state and state.replace("-", "_"))["data"]
+    ]
     rows = [row for row in rows if kind in (None, row["type"].lower())]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
@@ -107,7 +105,7 @@ _OFFSET_COLUMNS: Final = (
 )
 
 
-def _expired_text(row: Any) -> str:
+def _expired_text(row: SharePartitionData) -> str:
     """Some of the offsets may have been markers or aborted records; a node of release 0.2.0 does not say."""
     count = row["expired_count"]
     return f"<={count}" if row.get("expired_count_min", 0) < count else str(count)
@@ -180,8 +178,8 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
 
 
 def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], *, members: bool, state: bool) -> None:
-    wanted = names or [found["consumer_group_id"] for found in client.get_list(GROUPS)]
-    groups = [without_links(client.get(_path(name))) for name in wanted]
+    wanted = names or [found["consumer_group_id"] for found in client.api.list_consumer_groups()["data"]]
+    groups = [without_links(client.api.get_consumer_group(name)) for name in wanted]
     for found in groups:
         if not found["members_count"] and (members or found["type"] != SHARE):  # HTTP workers are no members
             name = printable(found["consumer_group_id"])
@@ -194,12 +192,12 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
     for found in groups:
         name = found["consumer_group_id"]
         if found["type"] != SHARE:
-            lags = [without_links(one) for one in client.get_list(f"{_path(name)}/lags")]
+            lags = [without_links(one) for one in client.api.list_consumer_lags(name)["data"]]
             rows += _members(client, name, lags) if members else lags
         elif members:
             rows += _members(client, name, None)
         else:
-            partitions = client.get(f"{CLUSTER}/share-groups/{segment(name)}")["partitions"]
+            partitions = client.api.get_share_group(name)["partitions"]
             queues += [{"consumer_group_id": name, **one} for one in partitions]
     if invocation.is_machine_readable:
         print_rows(invocation, (), [*rows, *queues])
@@ -219,16 +217,18 @@ def _print_tables(
         print_rows(invocation, [name_column._replace(spare=int(is_one_group)), *columns], rows)
 
 
-def _members(client: HttpClient, name: str, lags: Sequence[Mapping[str, Any]] | None) -> list[Row]:
+def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[Row]:
     """`lags` None: a share group, whose partitions have several members."""
-    rows = [without_links(one) for one in client.get_list(f"{_path(name)}/consumers")]
-    for row in rows:
-        path = f"{_path(name)}/consumers/{segment(row['consumer_id'])}/assignments"
-        assigned = (
-            client.get_list(path) if lags is None else [one for one in lags if one["consumer_id"] == row["consumer_id"]]
+    rows: list[Row] = []
+    for member in client.api.list_consumers(name)["data"]:
+        assigned: Sequence[OfPartition] = (
+            client.api.list_consumer_assignment(name, member["consumer_id"])["data"]
+            if lags is None
+            else [lag for lag in lags if lag["consumer_id"] == member["consumer_id"]]
         )
-        own = [f"{one['topic_name']}-{one['partition_id']}" for one in assigned]
-        row |= {"partitions_count": len(own), "assignment": own}
+        rows.append(
+            {**without_links(member), "partitions_count": len(assigned), "assignment": [*map(name_of, assigned)]}
+        )
     return rows
 
 
@@ -250,7 +250,7 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
     It shows the values in force. The SOURCE "dynamic group" means that the value was set here, and "preset" that the
     queue got it with its first worker.
     """  # noqa: D301 - click's mark for "keep these lines"
-    change_or_show(f"{CLUSTER}/groups/{segment(name)}/configs", f"group {name}", settings=settings, deleted=deleted)
+    change_or_show("group", name, settings=settings, deleted=deleted)
 
 
 # -- seek -------------------------------------------------------------------------------------------------------------
@@ -298,11 +298,11 @@ def seek(
     invocation, client = _start()
     if (to_text is None) == (shift is None):
         raise click.UsageError("Give either --to or --by.")
-    request: Row = {"dry_run": dry_run}
+    request: GroupOffsetReset = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
-    path = f"{CLUSTER}/share-groups/{segment(name)}" if is_queue else _path(name)
-    answer = client.send("POST", f"{path}/offsets:reset", request, repeatable=shift is None)
+    api = client.api.using(repeatable=shift is None)
+    answer = (api.reset_share_group_offsets if is_queue else api.reset_consumer_group_offsets)(name, request)
     rows = [without_links(offset) for offset in answer["data"]]
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _SEEK_COLUMNS, rows)
@@ -316,11 +316,11 @@ def seek(
 
 def _advise_queue(invocation: Invocation, client: HttpClient, name: str) -> None:
     with contextlib.suppress(Failure):  # the offsets are set, so the command must not fail for a hint
-        if client.request("GET", _path(name), retry=False).document()["type"] != SHARE:
+        if client.api.using(retry=False).get_consumer_group(name)["type"] != SHARE:
             invocation.notice(f"{printable(name)} is a consumer group. For a queue, delete it and seek with --queue.")
 
 
-def _parse_target(text: str) -> Row:
+def _parse_target(text: str) -> GroupOffsetReset:
     try:
         span = parse_span(text, now_ms=time.time_ns() // 1_000_000)
     except ValueError as error:
@@ -330,13 +330,13 @@ def _parse_target(text: str) -> Row:
         raise click.UsageError(f"--to {text}: expected start, end, an offset or @ and a time; for a distance use --by.")
     if point.kind in ("start", "end"):
         return {"to": "earliest" if point.kind == "start" else "latest"}
-    return {point.kind: point.value}
+    return {"timestamp": point.value} if point.kind == "timestamp" else {"offset": point.value}
 
 
-def _parse_topics(client: HttpClient, texts: Sequence[str]) -> Row:
+def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
     """Parse `orders`, `orders,events` or `orders:0,2`, as Kafka's tool does."""
     topics: list[str] = []
-    partitions: list[Row] = []
+    partitions: list[GroupPartition] = []
     for text in texts:
         name, colon, numbers = text.partition(":")
         if not colon:
@@ -348,7 +348,7 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> Row:
     if not partitions:
         return {"topics": topics} if topics else {}
     for name in topics:
-        listed = client.get_list(f"{CLUSTER}/topics/{segment(name)}/partitions")
+        listed = client.api.list_partitions(name)["data"]
         partitions += [{"topic_name": name, "partition_id": one["partition_id"]} for one in listed]
     return {"partitions": partitions}
 
@@ -361,4 +361,10 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> Row:
 @click.option("--if-exists", is_flag=True, help="Ignore groups that do not exist.")
 def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
     """Delete groups with their committed offsets. Their consumers must be stopped. This can't be undone."""
-    delete_each("group", names, among=GROUPS, field="consumer_group_id", if_exists=if_exists)
+    delete_each(
+        "group",
+        names,
+        HttpClient.of(current()).api.delete_consumer_group,
+        field="consumer_group_id",
+        if_exists=if_exists,
+    )

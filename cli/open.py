@@ -11,6 +11,7 @@ from cli.client.bootstrap import default_cluster, names_servers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
+from kraft_log.core.calls import Call
 
 PATH = "/console"
 
@@ -22,7 +23,7 @@ def open_console(*, only_prints: bool) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     try:
-        client.request("GET", PATH, headers={"Accept": "text/html"}, repeatable=True)
+        client.request(Call("GET", PATH, accept="text/html"))
     except RequestFailure as failure:
         if failure.status != HTTPStatus.NOT_FOUND:
             raise

@@ -1,12 +1,12 @@
 """`kraft partition`: list partitions with their state. cli/partitions/ has the commands that change them."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
 import click
 
 from cli.client.cluster_partitions import (
-    Row,
+    State,
     behind_of,
     internal_among,
     internal_option,
@@ -19,6 +19,9 @@ from cli.client.http_client import HttpClient
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, print_rows, size
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import PartitionData
 
 COMMANDS: Final = {
     "list": ("cli.partition:list_all", "List partitions with leaders, replicas and state."),
@@ -76,14 +79,14 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
     """
     invocation = current()
     client = HttpClient.of(invocation)
-    wanted = {} if broker_id is None else {"broker_id": broker_id}
     chosen = [name for name in STATES if states[name]]
-    shows_all = internal or topics or wanted or chosen
-    rows: dict[tuple[str, int], Row] = {}
+    shows_all = internal or topics or broker_id is not None or chosen
+    rows: dict[tuple[str, int], PartitionData] = {}
     for topic in topics or (None,):
         for state in (*chosen,) or (None,):
-            query = wanted if state is None else {**wanted, "state": state.replace("_", "-")}
-            found = list_partitions(client, topic=topic, **query)
+            found = list_partitions(
+                client, topic=topic, state=cast("State | None", state and state.replace("_", "-")), broker_id=broker_id
+            )
             hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
             rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
     if not rows and not invocation.is_machine_readable:

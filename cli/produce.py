@@ -15,7 +15,7 @@ from cli.client.http_client import HttpClient
 from cli.records.file_kinds import file_name_advice
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
-from cli.records.producer import ProduceOptions, Producer, Receipts
+from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -95,7 +95,7 @@ def produce(
     partition: int | None,
     by_key: bool,
     resume_at: int | None,
-    acks: str,
+    acks: Acks,
     compression: str,
     value_subject: str | None,
     key_subject: str | None,

@@ -2,18 +2,21 @@
 
 import contextlib
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import parse_broker_ids
+from cli.client.cluster_partitions import parse_broker_ids, without_links
 from cli.client.http_client import HttpClient
-from cli.client.voters import PATIENCE_S, POLL_S, QUORUM, keep_voters, voter_ids, wait_for_voters, warn_if_even
+from cli.client.voters import PATIENCE_S, POLL_S, keep_voters, voter_ids, wait_for_voters, warn_if_even
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, fitting_columns, nodes_text, print_document, size, table_lines
+from kraft_log.api_types import QuorumData, RecoveryData, VoterChangeData
+from kraft_log.core.calls import Call
+from kraft_log.core.session import CALLS
 
 COMMANDS: Final = {
     "status": ("cli.quorum:status", "Show the leader, term and log position of each node."),
@@ -46,8 +49,7 @@ def status() -> None:
     Only the leader knows the positions of the others; "-" means that it did not answer.
     """
     invocation = current()
-    document: dict[str, Any] = HttpClient.of(invocation).get(QUORUM)
-    document = {key: value for key, value in document.items() if key not in ("kind", "metadata")}
+    document = without_links(HttpClient.of(invocation).api.get_quorum())
     print_document(invocation, document, _lines(document))
 
 
@@ -59,7 +61,7 @@ def add(node_id: int) -> None:
     The node needs process.roles=broker,controller. Exit code 3 means that there is no such node, 4 that the change is
     not possible now.
     """
-    _change_voter("PUT", node_id)
+    _change_voter(CALLS.add_voter(node_id))
 
 
 @command()
@@ -69,14 +71,14 @@ def remove(node_id: int) -> None:
 
     Exit code 3 means that there is no such node, 4 that it is the last voter or that the others have no majority.
     """
-    _change_voter("DELETE", node_id)
+    _change_voter(CALLS.remove_voter(node_id))
 
 
-def _change_voter(method: str, node_id: int) -> None:
+def _change_voter(call: Call[VoterChangeData]) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
-    was_kept = client.get(QUORUM).get("wanted_voters")
-    ids = client.request(method, f"{QUORUM}/voters/{node_id}", repeatable=True).document()["voter_ids"]
+    was_kept = client.api.get_quorum().get("wanted_voters")
+    ids = client.ask(call)["voter_ids"]
     print_document(invocation, {"voter_ids": ids, "wanted_voters": 0}, [_voters_text(ids)])
     warn_if_even(ids)
     if was_kept:
@@ -95,7 +97,7 @@ def keep(wanted: str | None) -> None:
     client = HttpClient.of(invocation)
     if wanted is not None:
         keep_voters(client, 0 if wanted == "off" else int(wanted))
-    found = client.get(QUORUM)
+    found = client.api.get_quorum()
     number, ids = found.get("wanted_voters", 0), voter_ids(found)
     if wanted is not None and number:
         ids = wait_for_voters(client, number, timeout_s=invocation.timeout_s or PATIENCE_S)
@@ -122,9 +124,8 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
     """
     invocation = current()
     lost = None if lost_text is None else list(parse_broker_ids(lost_text, "--lost"))
-    wanted = {"lost_node_ids": lost if dry_run else lost or []}
-    client, path = HttpClient.of(invocation), f"{QUORUM}:recover"
-    document: dict[str, Any] = client.send("POST", path, {**wanted, "dry_run": True}, repeatable=True)
+    lost_ids, client = lost if dry_run else lost or [], HttpClient.of(invocation)
+    document = client.api.using(repeatable=True).recover_quorum({"lost_node_ids": lost_ids, "dry_run": True})
     lines = list(_recovery_lines(document))
     if document["was_done"]:
         lines = [f"The quorum was recovered without these nodes already; its generation is {document['generation']}."]
@@ -134,7 +135,7 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
         invocation.confirm("Go on with the older metadata?" if document["generation"] is None else "Recover?")
         patient = HttpClient([client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S))
         with contextlib.closing(patient):
-            document = patient.send("POST", path, {**wanted, "dry_run": False}, repeatable=False)
+            document = patient.api.recover_quorum({"lost_node_ids": lost_ids, "dry_run": False})
             if document["generation"] is not None:
                 _wait_for_generation(patient, document["generation"])
         lines = ["Recovered. The nodes register again and elect leaders: see kraft status.", *_next_steps(document)]
@@ -149,13 +150,13 @@ def _wait_for_generation(client: HttpClient, generation: int) -> None:
     deadline_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(Failure):
-            if client.request("GET", QUORUM, retry=False).document()["generation"] >= generation:
-                client.request("GET", "/readyz", retry=False)
+            if client.api.using(retry=False).get_quorum()["generation"] >= generation:
+                client.api.using(retry=False).get_readiness()
                 return
         time.sleep(POLL_S)
 
 
-def _next_steps(report: Mapping[str, Any]) -> Iterator[str]:
+def _next_steps(report: RecoveryData) -> Iterator[str]:
     if report["generation"] is not None and (lost := report["silent_node_ids"]):
         drain = f"kraft broker drain {' '.join(map(str, lost))} -r {len(report['node_ids'])}"
         yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."
@@ -163,7 +164,7 @@ def _next_steps(report: Mapping[str, Any]) -> Iterator[str]:
         yield "Consumer groups need that step only if the cluster's metadata version is below 5."
 
 
-def _recovery_lines(plan: Mapping[str, Any]) -> Iterator[str]:
+def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
     if plan["generation"] is None:
         yield "Changes of topics, settings, users and rights since the metadata's backup are lost."
     else:
@@ -184,7 +185,7 @@ def _recovery_lines(plan: Mapping[str, Any]) -> Iterator[str]:
         yield f"And {count(more, 'more topic')}."
 
 
-def _lines(document: Mapping[str, Any]) -> list[str]:
+def _lines(document: QuorumData) -> list[str]:
     """`kafka-metadata-quorum describe --status`, then the voters and observers as a table."""
     leader = document.get("leader_id")
     facts = [

@@ -7,10 +7,10 @@ cli/diagnosis/status_text.py formats the result.
 
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import click
 from click.core import ParameterSource
@@ -18,9 +18,8 @@ from click.core import ParameterSource
 from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at, servers
 from cli.client.cluster_partitions import (
     INTERNAL_TOPICS,
-    PARTITIONS,
     TROUBLES,
-    Row,
+    State,
     endpoint_text,
     in_service,
     is_internal,
@@ -30,7 +29,7 @@ from cli.client.cluster_partitions import (
     name_of,
     without_links,
 )
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import OPEN, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
@@ -42,6 +41,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import nodes_text, print_document
 from cli.terminal.watching import WatchableCommand, watch, watch_option
+from kraft_log.api_types import BrokerData, HealthData, PartitionData, QuorumData, Readiness
 
 TIMEOUT_S: Final = 5.0
 CERTIFICATE_DAYS_MIN: Final = 30
@@ -156,15 +156,15 @@ def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) 
 
 def _ask_node(client: HttpClient) -> dict[str, Any]:
     """The status as the first node that answers has it; without nodes if it is not ready."""
-    (found,) = client.get_list("/v3/clusters")
+    (found,) = client.api.list_clusters()["data"]
     document = _document(found["cluster_id"], None, [])
     try:
-        client.request("GET", "/readyz", retry=False)
+        client.api.using(retry=False).get_readiness()
         _add_cluster_facts(document, client)
     except Failure as failure:
         if failure.exit_code is ExitCode.DENIED:
             raise
-        reasons = failure.document.get("reasons") if isinstance(failure, RequestFailure) else None
+        reasons = cast("Readiness", failure.document).get("reasons") if isinstance(failure, RequestFailure) else None
         text = f"the node at {client.server} is not ready: {'; '.join(reasons)}" if reasons else failure.message
         document["reasons"].append(text)
     return document | {"server": str(client.server)}
@@ -204,7 +204,7 @@ def _node_row(node: LocalNode) -> dict[str, Any]:
         "peer": node.peer,
         "log_file": str(node.log_file),
         **({} if found is None or found.valid_until_s is None else {"certificate_ends": _date(found.valid_until_s)}),
-        **_holdings({}),
+        **_holdings(None),
     }
 
 
@@ -242,7 +242,7 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     quorum = _quorum_at_a_node_with_metadata(client)
     document["leader_id"] = leader = quorum.get("leader_id")
     voters = {voter["node_id"] for voter in quorum.get("voters", ())}
-    health = client.get(f"{CLUSTER}/health?limit=1")
+    health = client.api.get_health(limit=1)
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
     for reason in health.get("reasons", ()):
         if not (down := nodes_called_down(reason)) or not away.issuperset(down):  # else it is in the reasons already
@@ -273,17 +273,17 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     _mark_draining(nodes, document["troubled_partitions"])
 
 
-def _quorum_at_a_node_with_metadata(client: HttpClient) -> dict[str, Any]:
+def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:
     """Turn the client to the first node that has any metadata, and return the quorum as that node sees it."""
-    quorum: dict[str, Any] = client.get(f"{CLUSTER}/quorum")
+    quorum = client.api.get_quorum()
     for _ in client.servers[1:]:
         if quorum.get("last_applied") == 0:
             client.next_server()
-            quorum = client.get(f"{CLUSTER}/quorum")
+            quorum = client.api.get_quorum()
     return quorum
 
 
-def _hints(health: Mapping[str, Any], brokers: Sequence[Row]) -> list[str]:
+def _hints(health: HealthData, brokers: Sequence[BrokerData]) -> list[str]:
     """Advice that is no problem yet; an older node's health lacks it."""
     if not (number := health.get("one_machine_partitions_count")):
         return []
@@ -303,7 +303,7 @@ def _internal_topics(client: HttpClient) -> dict[str, int]:
     }
 
 
-def _remote_row(broker: Row, *, is_voter: bool, http_scheme: str) -> dict[str, Any]:
+def _remote_row(broker: BrokerData, *, is_voter: bool, http_scheme: str) -> dict[str, Any]:
     kafka = next(iter(broker["listeners"].values()), None)
     return {
         "node_id": broker["broker_id"],
@@ -319,40 +319,40 @@ def _remote_row(broker: Row, *, is_voter: bool, http_scheme: str) -> dict[str, A
     }
 
 
-def _state_of(broker: Row) -> str:
+def _state_of(broker: BrokerData) -> str:
     return "fenced" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "ready"
 
 
-def _holdings(broker: Row) -> dict[str, Any]:
+def _holdings(broker: BrokerData | None) -> dict[str, Any]:
     names = ("leaders_count", "replicas_count", "out_of_sync_replicas_count", "lag_offsets_total")
-    return {name: broker.get(name) for name in names}
+    return {name: None if broker is None else broker.get(name) for name in names}
 
 
-def _troubled_partitions(document: dict[str, Any], client: HttpClient) -> list[Row]:
+def _troubled_partitions(document: dict[str, Any], client: HttpClient) -> list[PartitionData]:
     """The first partitions with each problem: those of users before internal ones, the worst problem first."""
-    found: dict[tuple[str, int], Row] = {}
+    found: dict[tuple[str, int], PartitionData] = {}
     for trouble in TROUBLES:
         if document[trouble.counted_in]:
             found |= {key_of(row): without_links(row) for row in _first_partitions(client, trouble.state)}
     return sorted(found.values(), key=_severity)
 
 
-def _first_partitions(client: HttpClient, state: str) -> list[Row]:
+def _first_partitions(client: HttpClient, state: State) -> list[PartitionData]:
     """Nodes list by name, so the many partitions of an internal topic can fill a page before those of users."""
-    path = f"{PARTITIONS}?state={state}&limit={SHOWN_MAX}"
-    rows: list[Row] = client.get(path)["data"]
+    api = client.api.using(first_page=True)
+    rows = api.list_all_partitions(state=state, limit=SHOWN_MAX)["data"]
     for name in sorted(INTERNAL_TOPICS):
         if len(rows) >= SHOWN_MAX and rows[-1]["topic_name"] == name:
-            rows += client.get(f"{path}&after={name}/{LAST_PARTITION}")["data"]
+            rows += api.list_all_partitions(state=state, limit=SHOWN_MAX, after=f"{name}/{LAST_PARTITION}")["data"]
     return sorted(rows, key=lambda row: row["topic_name"] in INTERNAL_TOPICS)[:SHOWN_MAX]
 
 
-def _severity(row: Row) -> tuple[bool, int, str, int]:
+def _severity(row: PartitionData) -> tuple[bool, int, str, int]:
     worst = 0 if row["leader_id"] is None else 1 if row["is_under_min_isr"] else 2 if row["is_under_replicated"] else 3
     return row["topic_name"] in INTERNAL_TOPICS, worst, row["topic_name"], row["partition_id"]
 
 
-def _mark_draining(nodes: list[dict[str, Any]], troubled: list[Row]) -> None:
+def _mark_draining(nodes: list[dict[str, Any]], troubled: list[PartitionData]) -> None:
     """Set the state of brokers whose replicas are all being moved away."""
     for row in nodes:
         leaving = [one for one in troubled if row["node_id"] in one["removing_replica_ids"]]

@@ -1,7 +1,7 @@
 """`kraft topic`: create, list, describe, configure, grow and delete topics."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 import click
 
@@ -10,7 +10,7 @@ from cli.client.cluster_partitions import list_topics as topics_of
 from cli.client.completion import complete_topics
 from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -18,10 +18,10 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, size, terminal_columns
 from cli.terminal.setting_units import parse_setting
+from kraft_log.api_types import NewTopic, PartitionData, TopicData
 from metadata.remote.topic_rules import DAMAGED_SOURCE
 
 BAD_REQUEST: Final = 40002
-TOPICS: Final = f"{CLUSTER}/topics"
 _HERE: Final = "cli.topic"
 COMMANDS: Final = {
     "create": (f"{_HERE}:create", "Create topics."),
@@ -37,10 +37,6 @@ COMMANDS: Final = {
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def topic() -> None:
     """Create, list, describe, configure and delete topics."""
-
-
-def _path(name: str) -> str:
-    return f"{TOPICS}/{segment(name)}"
 
 
 # -- create and delete ----------------------------------------------------------------------------------------------
@@ -70,7 +66,10 @@ def create(
 ) -> None:
     """Create topics."""
     invocation, client = _start()
-    request: dict[str, Any] = {"configs": [split_setting(text) for text in settings]}
+    request: NewTopic = {
+        "topic_name": "",
+        "configs": [{"name": key, "value": value} for key, value in map(split_setting, settings)],
+    }
     if partitions is not None:
         request["partitions_count"] = partitions
     if replication_factor is not None:
@@ -79,18 +78,19 @@ def create(
         request["validate_only"] = True
     created = []
     for name in names:
-        found = _create(client, name, request, if_not_exists=if_not_exists)
-        created.append(found)
+        described, existed = _create(client, request | {"topic_name": name}, if_not_exists=if_not_exists)
+        created.append({**without_links(described), **({"existed": True} if existed else {})})
         if not invocation.is_machine_readable:
-            done = "exists already" if found.get("existed") else "could be created" if validate_only else ""
+            done = "exists already" if existed else "could be created" if validate_only else ""
             click.echo(f"Topic {name} {done}." if done else f"Created topic {name}.")
     if invocation.is_machine_readable:
-        print_rows(invocation, (), [without_links(found) for found in created])
+        print_rows(invocation, (), created)
 
 
-def _create(client: HttpClient, name: str, request: Mapping[str, Any], *, if_not_exists: bool) -> dict[str, Any]:
+def _create(client: HttpClient, request: NewTopic, *, if_not_exists: bool) -> tuple[TopicData, bool]:
+    name = request["topic_name"]
     try:
-        created: dict[str, Any] = client.send("POST", f"{CLUSTER}/topics", {"topic_name": name, **request})
+        return client.api.create_topic(request), False
     except RequestFailure as failure:
         if failure.outcome_is_unknown:
             raise Failure(
@@ -100,18 +100,16 @@ def _create(client: HttpClient, name: str, request: Mapping[str, Any], *, if_not
         if existing is None:
             raise
         if if_not_exists:
-            return {**existing, "existed": True}
+            return existing, True
         raise Failure(f"topic {name} exists already", ExitCode.CONFLICT) from None
-    return created
 
 
-def _existing(client: HttpClient, name: str) -> dict[str, Any] | None:
+def _existing(client: HttpClient, name: str) -> TopicData | None:
     """The topic if it exists; the error code does not say so."""
     try:
-        found: dict[str, Any] = client.get(_path(name))
+        return client.api.get_topic(name)
     except RequestFailure:
         return None
-    return found
 
 
 @command()
@@ -122,7 +120,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
     invocation, client = _start()
     if invocation.may_ask:
         _confirm_deletion(invocation, client, names, if_exists=if_exists)
-    delete_each("topic", names, among=TOPICS, field="topic_name", if_exists=if_exists)
+    delete_each("topic", names, client.api.delete_topic, field="topic_name", if_exists=if_exists)
 
 
 def _confirm_deletion(invocation: Invocation, client: HttpClient, names: Sequence[str], *, if_exists: bool) -> None:
@@ -130,7 +128,7 @@ def _confirm_deletion(invocation: Invocation, client: HttpClient, names: Sequenc
     found: dict[str, int] = {}
     for name in dict.fromkeys(names):
         try:
-            partitions = client.get_list(f"{_path(name)}/partitions")
+            partitions = client.api.list_partitions(name)["data"]
         except RequestFailure as failure:
             if failure.exit_code is not ExitCode.NOT_FOUND or not if_exists:
                 raise
@@ -177,27 +175,36 @@ def describe(*, names: tuple[str, ...], internal: bool) -> None:
     invocation, client = _start()
     wanted = names or [str(found["topic_name"]) for found in topics_of(client, internal=internal)]
     if invocation.is_machine_readable:
-        print_rows(invocation, (), [_describe(client, name) for name in wanted])
+        print_rows(invocation, (), [_describe(client, name).document() for name in wanted])
         return
     for name in wanted:
         found = _describe(client, name)
         for line in _describe_lines(found, wide=invocation.format == "wide"):
             click.echo(line)
-        for warning in found["warnings"]:
+        for warning in found.warnings:
             invocation.notice(f"{name}: {warning}")
     if not wanted:
         invocation.notice(client.empty_text("topics", ": kraft topic create NAME"))
 
 
-def _describe(client: HttpClient, name: str) -> dict[str, Any]:
-    found = without_links(client.get(_path(name)))
-    configs = client.get_list(f"{_path(name)}/configs")
-    found["configs"] = {entry["name"]: entry["value"] for entry in configs if not entry["is_default"]}
-    found["warnings"] = [f"{entry['name']}: {entry['warning']}" for entry in configs if "warning" in entry]
-    if "mirror_source" in found:
-        found["warnings"].append(_read_only_text(found["mirror_source"]))
-    found["partitions"] = [without_links(entry) for entry in client.get_list(f"{_path(name)}/partitions")]
-    return found
+class _Description(NamedTuple):
+    topic: TopicData
+    configs: dict[str, str | None]
+    """The settings that differ from their defaults."""
+    warnings: list[str]
+    partitions: list[PartitionData]
+
+    def document(self) -> dict[str, object]:
+        return {**self.topic, "configs": self.configs, "warnings": self.warnings, "partitions": self.partitions}
+
+
+def _describe(client: HttpClient, name: str) -> _Description:
+    described, configs = without_links(client.api.get_topic(name)), client.api.list_topic_configs(name)["data"]
+    warnings = [f"{entry['name']}: {entry['warning']}" for entry in configs if "warning" in entry]
+    if "mirror_source" in described:
+        warnings.append(_read_only_text(described["mirror_source"]))
+    own = {entry["name"]: entry["value"] for entry in configs if not entry["is_default"]}
+    return _Description(described, own, warnings, [*map(without_links, client.api.list_partitions(name)["data"])])
 
 
 def _read_only_text(mirror_source: str) -> str:
@@ -209,9 +216,10 @@ def _read_only_text(mirror_source: str) -> str:
     return f"a mirror of cluster {printable(cluster_id)}, read-only until `kraft mirror promote`"
 
 
-def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
+def _describe_lines(description: _Description, *, wide: bool) -> list[str]:
     """Lines as `kafka-topics --describe` prints them, with tabs unless on a terminal."""
-    configs = ",".join(f"{name}={value}" for name, value in found["configs"].items())
+    found = description.topic
+    configs = ",".join(f"{name}={value}" for name, value in description.configs.items())
     name = found["topic_name"]
     headline = {
         "Topic": name,
@@ -223,7 +231,7 @@ def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
     if (cluster_id := mirrored_cluster_id(found.get("mirror_source", ""))) is not None:
         headline["MirrorOf"] = printable(cluster_id)
     lines = [facts_line([f"{label}: {value}" for label, value in headline.items()])]
-    for entry in found["partitions"]:
+    for entry in description.partitions:
         leader = "none" if entry["leader_id"] is None else entry["leader_id"]
         facts = [f"Topic: {name}"] if terminal_columns() is None else []  # the headline has it
         facts += [
@@ -233,33 +241,30 @@ def _describe_lines(found: Mapping[str, Any], *, wide: bool) -> list[str]:
             f"Isr: {_ids(entry['in_sync_replica_ids'])}",
             f"Elr: {_ids(entry['eligible_leader_replica_ids']) or '-'}",
         ]
-        facts += [f"{label}: {_ids(entry[key])}" for label, key in _MOVING_FACTS if entry.get(key)]
+        moving = {
+            "Adding Replicas": entry.get("adding_replica_ids"),
+            "Removing Replicas": entry.get("removing_replica_ids"),
+        }
+        facts += [f"{label}: {_ids(ids)}" for label, ids in moving.items() if ids]
         facts += _stored_facts(entry, wide=wide)
         if wide:
-            facts += [f"{label}: {_fact_text(entry[key])}" for label, key in _WIDE_FACTS]
+            facts += [
+                f"LeaderEpoch: {_fact_text(entry['leader_epoch'])}",
+                f"LogStartOffset: {_fact_text(entry['log_start_offset'])}",
+                f"HighWatermark: {_fact_text(entry['high_watermark'])}",
+                f"SizeBytes: {_fact_text(entry['size_bytes'])}",
+            ]
         lines.append(facts_line(facts, indent=1))
     return lines
 
 
-_MOVING_FACTS: Final = (
-    ("Adding Replicas", "adding_replica_ids"),
-    ("Removing Replicas", "removing_replica_ids"),
-)
-_WIDE_FACTS: Final = (
-    ("LeaderEpoch", "leader_epoch"),
-    ("LogStartOffset", "log_start_offset"),
-    ("HighWatermark", "high_watermark"),
-    ("SizeBytes", "size_bytes"),
-)
-
-
-def _stored_facts(entry: Mapping[str, Any], *, wide: bool) -> list[str]:
+def _stored_facts(entry: PartitionData, *, wide: bool) -> list[str]:
     """Of a stored partition: the sizes on the leader's disk and in the store, and what the store still lacks."""
     if (remote := entry.get("remote")) is None:
         return []
     sizes = {"Local": entry["size_bytes"], "Stored": remote["size_bytes"], "Waiting": remote["waiting_bytes"]}
     offsets = {"LocalStartOffset": remote["local_start_offset"], "StoredEndOffset": remote["end_offset"]}
-    return [f"{label}: {size(size_bytes)}" for label, size_bytes in sizes.items()] + [
+    return [f"{label}: {size(size_bytes or 0)}" for label, size_bytes in sizes.items()] + [
         f"{label}: {offset}" for label, offset in offsets.items() if wide
     ]
 
@@ -287,7 +292,7 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
       kraft topic config events
       kraft topic config events -c retention.ms=12h -d segment.bytes
     """  # noqa: D301 - click's mark for "keep these lines"
-    change_or_show(f"{_path(name)}/configs", f"topic {name}", settings=settings, deleted=deleted)
+    change_or_show("topic", name, settings=settings, deleted=deleted)
 
 
 @command("add-partitions")
@@ -300,10 +305,10 @@ def add_partitions(*, name: str, partitions: int | None, added: int | None) -> N
     if (partitions is None) == (added is None):
         raise click.UsageError("Give either -p (the new total) or -n (the number to add).")
     if partitions is None:
-        partitions = client.get(_path(name))["partitions_count"] + added
-    found = client.send("PATCH", _path(name), {"partitions_count": partitions})
+        partitions = client.api.get_topic(name)["partitions_count"] + (added or 0)
+    found = client.api.update_partition_count(name, {"partitions_count": partitions})
     text = f"Topic {name} has {count(partitions or 0, 'partition')} now."
-    print_document(invocation, without_links(found or {"topic_name": name, "partitions_count": partitions}), [text])
+    print_document(invocation, without_links(found), [text])
 
 
 def _start() -> tuple[Invocation, HttpClient]:

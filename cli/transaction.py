@@ -1,20 +1,22 @@
 """`kraft transaction`: list, describe and abort transactions."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
-from urllib.parse import urlsplit
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+from urllib.parse import parse_qs, urlsplit
 
 import click
 
-from cli.client.cluster_partitions import Row, name_of, parse_partition, topic_path, without_links
+from cli.client.cluster_partitions import name_of, parse_partition, without_links
 from cli.client.completion import complete_partitions, complete_transactions
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, duration, facts_line, print_document, print_rows, table_lines
+from kraft_log.api_types import HangingTransactionData, TransactionData
 
 _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
@@ -22,7 +24,6 @@ COMMANDS: Final = {
     "describe": (f"{_HERE}:describe", "Show a transaction with its partitions."),
     "abort": (f"{_HERE}:abort", "Abort a transaction, so that readers go on."),
 }
-TRANSACTIONS: Final = f"{CLUSTER}/transactions"
 PAGE_MAX: Final = 1_000
 
 
@@ -31,10 +32,10 @@ def transaction() -> None:
     """List, describe and abort transactions."""
 
 
-def _path(name: str) -> str:
+def _checked(name: str) -> str:
     if not name:
         raise click.UsageError("A transactional id can't be empty: kraft transaction list shows them.")
-    return f"{TRANSACTIONS}/{segment(name)}"
+    return name
 
 
 # -- list -------------------------------------------------------------------------------------------------------------
@@ -72,13 +73,19 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
         raise click.UsageError("--hanging takes neither --open nor TEXT.")
     invocation = current()
     client = HttpClient.of(invocation)
-    filters = ("&state=open" if only_open else "") + (f"&contains={segment(text)}" if text else "")
-    path = f"{CLUSTER}/hanging-transactions" if hanging else f"{TRANSACTIONS}?limit={min(limit, PAGE_MAX)}{filters}"
-    rows, total, unanswered = _read_pages(client, path, limit)
+    rows: Sequence[object]
+    if hanging:
+        listed = client.api.list_hanging_transactions()
+        total, unanswered = listed["total_count"], sorted(listed["unanswered"])
+        rows = stuck = [*map(without_links, listed["data"])][:limit]
+        show = partial(_print_hanging, invocation, stuck)
+    else:
+        ids, total, unanswered = _read_pages(client, text, only_open=only_open, limit=limit)
+        rows, show = ids, partial(_print_ids, invocation, ids)
     if rows or invocation.is_machine_readable:
-        (_print_hanging if hanging else _print_ids)(invocation, rows)
+        show()
     elif not unanswered:
-        nothing = "No such transactional ids." if filters else client.empty_text("transactional ids", ".")
+        nothing = "No such transactional ids." if only_open or text else client.empty_text("transactional ids", ".")
         invocation.notice("No transaction hangs." if hanging else nothing)
     if total > len(rows):
         click.echo(f"These are {len(rows):,} of {total:,}{'' if hanging else ': give TEXT, or --limit'}.", err=True)
@@ -86,20 +93,25 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
         raise Failure(f"the list may lack some: {'; '.join(unanswered)}", ExitCode.UNAVAILABLE)
 
 
-def _read_pages(client: HttpClient, path: str, limit: int) -> tuple[list[Row], int, list[str]]:
+def _read_pages(
+    client: HttpClient, text: str | None, *, only_open: bool, limit: int
+) -> tuple[list[TransactionData], int, list[str]]:
     """Return the first rows, how many there are, and why some may be missing."""
-    rows: list[Row] = []
+    rows: list[TransactionData] = []
     unanswered: set[str] = set()
+    api, after = client.api.using(first_page=True), None
     while True:
-        page = client.get(path)
+        page = api.list_transactions(
+            limit=min(limit, PAGE_MAX), state="open" if only_open else None, contains=text or None, after=after
+        )
         rows += map(without_links, page["data"])
         unanswered.update(page["unanswered"])
         if len(rows) >= limit or page["metadata"]["next"] is None:
             return rows[:limit], page["total_count"], sorted(unanswered)
-        path = f"{TRANSACTIONS}?{urlsplit(page['metadata']['next']).query}"
+        after = parse_qs(urlsplit(page["metadata"]["next"]).query)["after"][0]
 
 
-def _print_ids(invocation: Invocation, rows: list[Row]) -> None:
+def _print_ids(invocation: Invocation, rows: list[TransactionData]) -> None:
     if invocation.quiet and not invocation.is_machine_readable:
         for name in (row["transactional_id"] for row in rows):
             print_data(name)
@@ -107,7 +119,7 @@ def _print_ids(invocation: Invocation, rows: list[Row]) -> None:
         print_rows(invocation, _COLUMNS, rows)
 
 
-def _print_hanging(invocation: Invocation, rows: list[Row]) -> None:
+def _print_hanging(invocation: Invocation, rows: list[HangingTransactionData]) -> None:
     print_rows(invocation, _HANGING_COLUMNS, rows)
     if not invocation.is_machine_readable:
         for advice in dict.fromkeys(row["advice"] for row in rows):
@@ -124,11 +136,11 @@ _PARTITION_COLUMNS: Final = (Column("PARTITION", name_of), Column("LEADER", "lea
 def describe(*, name: str) -> None:
     """Show a transactional id, the partitions of its open transaction, and which of them take no marker now."""
     invocation = current()
-    found = without_links(HttpClient.of(invocation).get(_path(name)))
+    found = without_links(HttpClient.of(invocation).api.get_transaction(_checked(name)))
     print_document(invocation, found, _description(found))
 
 
-def _description(found: Mapping[str, Any]) -> Iterator[str]:
+def _description(found: TransactionData) -> Iterator[str]:
     yield facts_line([f"{one.heading.strip('#').title().replace('-', '')}: {one.text(found)}" for one in _COLUMNS])
     if cells := [[column.text(row) for column in _PARTITION_COLUMNS] for row in found["partitions"]]:
         yield from table_lines([column.heading for column in _PARTITION_COLUMNS], cells)
@@ -160,9 +172,9 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 
 
 def _abort_by_id(invocation: Invocation, name: str) -> None:
-    path, shown = f"{_path(name)}/abort", printable(name)
+    shown = printable(_checked(name))
     invocation.confirm(f"Abort the transaction of '{shown}'?")
-    found = without_links(HttpClient.of(invocation).request("POST", path).document())
+    found = without_links(HttpClient.of(invocation).api.abort_transaction(name))
     lines = [f"The transaction of '{shown}' is aborted."]
     if found["state"] == "PrepareAbort":
         partitions = count(found["partitions_count"], "partition")
@@ -173,7 +185,10 @@ def _abort_by_id(invocation: Invocation, name: str) -> None:
 def _abort_orphan(invocation: Invocation, topic: str, partition: int, producer_id: int) -> None:
     which = f"transaction of producer {producer_id} in {printable(topic)}-{partition}"
     invocation.confirm(f"Abort the {which}?")
-    path = f"{topic_path(topic)}/partitions/{partition}/hanging-transactions:abort"
-    found = HttpClient.of(invocation).send("POST", path, {"producer_id": producer_id}, retry=False)
+    found = (
+        HttpClient.of(invocation)
+        .api.using(retry=False)
+        .abort_hanging_transaction(topic, partition, {"producer_id": producer_id})
+    )
     line = f"The {which} is aborted, from offset {found['first_offset']} on."
     print_document(invocation, found, [] if invocation.quiet else [line])

@@ -1,4 +1,4 @@
-"""`kraft work`: run a command for each record of a queue."""
+"""`kraft work`: run a command or a Python function for each record of a queue."""
 
 import shutil
 
@@ -7,6 +7,7 @@ import click
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
+from cli.jobs.function_call import become_worker
 from cli.jobs.worker import SLOTS_MAX, Worker
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
@@ -23,7 +24,7 @@ class _WorkCommand(KraftCommand):
         return super().parse_args(ctx, args[:end])
 
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
-        return [*super().collect_usage_pieces(ctx), "-g GROUP -- COMMAND [ARGUMENT...]"]
+        return [*super().collect_usage_pieces(ctx), "-g GROUP (--call MODULE:FUNCTION | -- COMMAND [ARGUMENT...])"]
 
 
 @command(cls=_WorkCommand)
@@ -43,12 +44,14 @@ class _WorkCommand(KraftCommand):
     help="Run up to N jobs at a time.  [default: 1]",
 )
 @click.option("--drain", is_flag=True, help="End when the group has finished all jobs of these topics.")
-def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> None:
-    """Run a command for each record of topics; every record goes to one worker of the group.
+@click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
+def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, function: str | None) -> None:
+    """Run a command or a function for each record of topics; every record goes to one worker of the group.
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
       kraft work mails -g senders --drain -- ./send-mail
+      kraft work mails -g senders -j 4 --call app.mail:send
 
     \b
     The command gets the record's value on its standard input, and
@@ -70,14 +73,31 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool) -> 
     time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. When a
     job fails or is ended, all processes that it has started are ended too. The worker waits for a cluster that is
     away, or with --timeout for that long.
+
+    With --call one interpreter imports the module from the working directory, and calls the function, blocking or
+    async, with each kraft_log.Job. A return accepts the job, kraft_log.Reject sends it to the dead letters, and after
+    any other exception it runs again, with the exception's text as the reason. If the lock of a job is lost, an async
+    function is cancelled. A blocking one can't be killed, and goes on while another worker may run the job too.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
-    if not arguments:
+    if function is not None:
+        _check_function(function, arguments)
+    elif not arguments:
         raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
     if not group_id:
         raise click.UsageError("-g is empty: name the group.")
-    if shutil.which(arguments[0]) is None:
+    if arguments and shutil.which(arguments[0]) is None:
         raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
-    client = HttpClient.of(invocation)
+    client, names = HttpClient.of(invocation), list(dict.fromkeys(topics))
     add_nodes(invocation, client)
-    Worker(invocation, client, group_id, list(dict.fromkeys(topics)), arguments, slots=slots).run(drains=drain)
+    if function is not None:
+        become_worker(invocation, client, function, names, group_id, slots=slots, drains=drain)
+    Worker(invocation, client, group_id, names, arguments, slots=slots).run(drains=drain)
+
+
+def _check_function(function: str, arguments: list[str]) -> None:
+    if arguments:
+        raise click.UsageError("Give --call or a command after --, not both.")
+    module, _, path = function.partition(":")
+    if not all(name.isidentifier() for name in (*module.split("."), *path.split("."))) or module.endswith(".py"):
+        raise click.UsageError(f"--call {function}: expected module:function, such as app.mail:send for app/mail.py.")

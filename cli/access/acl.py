@@ -1,15 +1,13 @@
 """`kraft acl`: who may do what, in the words of `cli.access.acl_words`."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
-from urllib.parse import urlencode
+from typing import Any, Final, cast
 
 import click
 
 from cli.access.acl_words import (
     ALL,
     CLUSTER,
-    Acl,
     Resource,
     name_text,
     new_acl,
@@ -20,13 +18,14 @@ from cli.access.acl_words import (
     who,
 )
 from cli.client.completion import complete_groups, complete_topics
-from cli.client.http_client import CLUSTER as CLUSTER_PATH
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, count, print_rows
+from kraft_log.api_types import AclData, AclDecision, NewAcl
 
+ANY: Final = "ANY"
 _HERE: Final = "cli.access.acl"
 COMMANDS: Final = {
     "grant": (f"{_HERE}:grant", "Let a user do something, or forbid it."),
@@ -35,7 +34,6 @@ COMMANDS: Final = {
     "check": (f"{_HERE}:check", "Say whether a user may do something, and why."),
     "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
 }
-ACLS: Final = f"{CLUSTER_PATH}/acls"
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -120,7 +118,7 @@ def grant(
         for operation, resource in rights(operations, resources)
     ]
     client = HttpClient.of(invocation)
-    client.send("POST", f"{ACLS}:batch", {"data": wanted}, repeatable=True)
+    client.api.batch_create_acls({"data": wanted})
     _print(invocation, wanted)
     if topics and not groups and not deny and "read" in operations.split(","):
         invocation.notice(f"To read in a consumer group: kraft acl grant {subject} read -g GROUP")
@@ -156,39 +154,47 @@ def revoke(
     principal = principal_of(subject)
     resources = _resources(topics, groups, transactional_ids, on_cluster=on_cluster)
     if operations is None:
-        found = client.get_list(_query(principal=principal, host=host))
+        found = client.api.list_acls(principal=principal, host=host or None)["data"]
         if found:
             invocation.confirm(f"Remove {count(len(found), 'ACL')} of {who(principal)}?")
-        removed = _delete(client, principal=principal, host=host)
+        every = client.api.delete_acls(
+            principal=principal, host=host or None, resource_type=ANY, pattern_type=ANY, operation=ANY, permission=ANY
+        )
+        removed = [*map(_plain, every["data"])]
     else:
         removed = []
         for operation, resource in rights(operations, resources):
             wanted = new_acl(principal, operation, resource, host=host or "", denies=deny)
             if operation == ALL and resources:
                 wanted["operation"] = "ANY"
-            removed += _delete(client, **wanted)
+            removed += _delete(client, wanted)
     if not removed:
         raise Failure(f"there is no such ACL: kraft acl list {subject}", ExitCode.NOT_FOUND)
     _print(invocation, removed, prefix="Removed: ")
     _notice_remaining(invocation, client, removed)
 
 
-def _delete(client: HttpClient, **fields: str | None) -> list[Acl]:
-    answer = client.request("DELETE", _query(**fields), repeatable=True).document()
-    return [_plain(one) for one in answer["data"]]
+def _delete(client: HttpClient, acl: NewAcl) -> list[NewAcl]:
+    """Delete the ACLs that equal this one; an empty name or host stands for any."""
+    answer = client.api.delete_acls(
+        resource_type=acl["resource_type"],
+        resource_name=acl["resource_name"] or None,
+        pattern_type=acl["pattern_type"],
+        principal=acl["principal"],
+        host=acl["host"] or None,
+        operation=acl["operation"],
+        permission=acl["permission"],
+    )
+    return [*map(_plain, answer["data"])]
 
 
-def _query(**fields: str | None) -> str:
-    every = dict.fromkeys(("resource_type", "pattern_type", "operation", "permission"), "ANY")
-    return f"{ACLS}?{urlencode(every | {name: value for name, value in fields.items() if value})}"
+def _plain(acl: AclData) -> NewAcl:
+    return cast(
+        "NewAcl", {name: value for name, value in acl.items() if name not in ("kind", "metadata", "cluster_id")}
+    )
 
 
-def _plain(found: dict[str, Any]) -> Acl:
-    """An ACL without links."""
-    return {name: value for name, value in found.items() if name not in ("kind", "metadata", "cluster_id")}
-
-
-def _notice_remaining(invocation: Invocation, client: HttpClient, removed: Iterable[Acl]) -> None:
+def _notice_remaining(invocation: Invocation, client: HttpClient, removed: Iterable[NewAcl]) -> None:
     """Say which removed rights another ACL still gives."""
     for one in removed:
         if one["permission"] == "ALLOW" and one["operation"] != "ALL" and one["pattern_type"] == "LITERAL":
@@ -199,14 +205,14 @@ def _notice_remaining(invocation: Invocation, client: HttpClient, removed: Itera
 
 def notice_control(invocation: Invocation, client: HttpClient) -> None:
     """Say so if the cluster does not apply the ACLs."""
-    control = client.get(f"{CLUSTER_PATH}/access-control")["control"]
+    control = client.api.get_access_control()["control"]
     if control == "off":
         invocation.notice("Access control is off, so every client may do everything: kraft acl enforce report")
     elif control == "report":
         invocation.notice("Nothing is refused yet, only logged: kraft acl enforce")
 
 
-def _print(invocation: Invocation, acls: Sequence[Acl], *, prefix: str = "") -> None:
+def _print(invocation: Invocation, acls: Sequence[NewAcl], *, prefix: str = "") -> None:
     if invocation.is_machine_readable:
         print_rows(invocation, (), acls)
         return
@@ -235,10 +241,14 @@ def list_acls(*, subject: str | None, topic: str | None, group: str | None) -> N
     if topic is not None and group is not None:
         raise click.UsageError("-t and -g exclude each other.")
     invocation = current()
-    about = {"resource_type": "TOPIC" if topic is not None else "GROUP", "pattern_type": "MATCH"}
-    named = {} if topic is None and group is None else about | {"resource_name": topic or group}
-    client = HttpClient.of(invocation)
-    rows = [_plain(one) for one in client.get_list(_query(principal=subject and principal_of(subject), **named))]
+    resource_type = "TOPIC" if topic is not None else "GROUP" if group is not None else None
+    listed = HttpClient.of(invocation).api.list_acls(
+        principal=principal_of(subject) if subject else None,
+        resource_type=resource_type,
+        resource_name=topic or group or None,
+        pattern_type=resource_type and "MATCH",
+    )
+    rows = [*map(_plain, listed["data"])]
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _COLUMNS, rows)
     else:
@@ -287,13 +297,17 @@ def check(
         raise click.exceptions.Exit(ExitCode.FAILURE)
 
 
-def _ask(client: HttpClient, one: Acl) -> dict[str, Any]:
-    asked = {name: one[name] for name in ("principal", "host", "operation", "resource_type", "resource_name")}
-    answer: dict[str, Any] = client.get(f"{ACLS}:check?{urlencode(asked)}")
-    return answer
+def _ask(client: HttpClient, acl: NewAcl) -> AclDecision:
+    return client.api.check_acls(
+        principal=acl["principal"],
+        host=acl["host"],
+        operation=acl["operation"],
+        resource_type=acl["resource_type"],
+        resource_name=acl["resource_name"],
+    )
 
 
-def _reason(answer: dict[str, Any]) -> str:
+def _reason(answer: AclDecision) -> str:
     if answer["is_super_user"]:
         return "as a super user"
     if answer["acl"] is not None:

@@ -1,17 +1,18 @@
 """`kraft acl enforce`: whether the cluster applies the ACLs, and what it refuses or would refuse."""
 
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Final, Literal
 
 import click
 
 from cli.access.acl_words import right_text
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import Column, count, print_document, table_lines
+from kraft_log.api_types import AccessControlData
 
-CONTROL: Final = f"{CLUSTER}/access-control"
+Control = Literal["off", "report", "on"]
 MEANINGS: Final = {
     "off": "Access control is off: every client may do everything.",
     "report": "Access control reports: every client may do everything, and nodes log what they would refuse.",
@@ -20,7 +21,7 @@ MEANINGS: Final = {
 _COLUMNS: Final = (
     Column("USER", lambda row: row["principal"].removeprefix("User:")),
     Column("HOST", "host"),
-    Column("WANTED TO", lambda row: right_text({"pattern_type": "LITERAL", "resource_name": row["name"], **row})),
+    Column("WANTED TO", lambda row: right_text(row | {"pattern_type": "LITERAL", "resource_name": row["name"]})),
     Column("TIMES", "count"),
 )
 
@@ -28,7 +29,7 @@ _COLUMNS: Final = (
 @command()
 @click.argument("control", metavar="[off|report|on]", type=click.Choice(list(MEANINGS)), required=False)
 @click.option("--force", is_flag=True, help="Switch on even if you can't switch off again.")
-def enforce(*, control: str | None, force: bool) -> None:
+def enforce(*, control: Control | None, force: bool) -> None:
     """Set whether the cluster applies the ACLs; without an argument, show that, and recent refusals.
 
     \b
@@ -40,27 +41,27 @@ def enforce(*, control: str | None, force: bool) -> None:
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
-    found = client.get(CONTROL)
+    found = client.api.get_access_control()
     if control == "on" and found["control"] == "report" and found["refusals"]:
         question = f"{count(len(found['refusals']), 'right')} that clients used lately would be missing. Switch on?"
         if invocation.may_ask:
             invocation.confirm(question)
     if control is not None:
         found = _set(client, control, force=force)
-    document = {name: found[name] for name in ("control", "acls_count", "refusals")}
-    print_document(invocation, document, _lines(document))
+    document = {"control": found["control"], "acls_count": found["acls_count"], "refusals": found["refusals"]}
+    print_document(invocation, document, _lines(found))
 
 
-def _set(client: HttpClient, control: str, *, force: bool) -> Any:
+def _set(client: HttpClient, control: Control, *, force: bool) -> AccessControlData:
     try:
-        return client.send("PUT", CONTROL, {"control": control, "force": force}, repeatable=True)
+        return client.api.update_access_control({"control": control, "force": force})
     except RequestFailure as failure:
         if failure.status != HTTPStatus.CONFLICT:
             raise
         raise Failure(f"{failure.message}; --force does it all the same", failure.exit_code) from None
 
 
-def _lines(found: dict[str, Any]) -> list[str]:
+def _lines(found: AccessControlData) -> list[str]:
     refusals = found["refusals"]
     lines = [MEANINGS[found["control"]], f"{count(found['acls_count'], 'ACL')}: kraft acl list"]
     if refusals:

@@ -9,8 +9,7 @@ from typing import Final, NamedTuple
 
 import click
 
-Acl = dict[str, str]
-"""The fields of an ACL in the HTTP API."""
+from kraft_log.api_types import NewAcl
 
 OPERATIONS: Final[Mapping[str, Sequence[str]]] = {
     "TOPIC": ("read", "write", "create", "describe", "delete", "alter", "describe-configs", "alter-configs"),
@@ -85,7 +84,7 @@ def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Re
     return found
 
 
-def new_acl(principal: str, operation: str, resource: Resource, *, host: str, denies: bool) -> Acl:
+def new_acl(principal: str, operation: str, resource: Resource, *, host: str, denies: bool) -> NewAcl:
     return {
         "resource_type": resource.type,
         "resource_name": resource.name,
@@ -103,21 +102,21 @@ def who(principal: str) -> str:
     return {"*": "every user", "ANONYMOUS": "anonymous clients"}.get(name, name)
 
 
-def sentence(one: Mapping[str, str]) -> str:
+def sentence(one: NewAcl) -> str:
     """`alice may write topic orders`."""
     verb = "may" if one["permission"] == "ALLOW" else "may not"
     origin = "" if one["host"] == "*" else f" from {one['host']}"
     return f"{who(one['principal'])} {verb} {right_text(one)}{origin}"
 
 
-def right_text(one: Mapping[str, str]) -> str:
+def right_text(one: NewAcl) -> str:
     """`write topic orders-*`."""
     operation = one["operation"].lower().replace("_", "-")
     resource = Resource(one["resource_type"], one["resource_name"], one["pattern_type"])
     return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
 
 
-def name_text(one: Mapping[str, str]) -> str:
+def name_text(one: NewAcl) -> str:
     """The name as the commands take it."""
     return one["resource_name"] + ("*" if one["pattern_type"] == "PREFIXED" else "")
 

@@ -1,19 +1,19 @@
 """`kraft quota`: how much users, applications and addresses may use of each node."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final, cast
 
 import click
 
 from broker.configuration.units import parse_bytes_per_s
 from cli.client.cluster_partitions import without_links
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, print_rows, size
+from kraft_log.api_types import QuotaData, QuotaEntityData
 
-PATH: Final = f"{CLUSTER}/quotas"
 COMMANDS: Final = {
     "set": ("cli.access.quota:set_quota", "Limit a user, an application or an address."),
     "list": ("cli.access.quota:list_quotas", "List the quotas."),
@@ -141,7 +141,7 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
     entity = _entity(name, client, address, defaults)
     invocation = current()
     http = HttpClient.of(invocation)
-    found = next((one for one in _read(http) if one["entity"] == entity), None)
+    found = next((one for one in _read(http) if {**one["entity"]} == entity), None)
     if found is None:
         raise Failure(f"there is no quota of {_entity_text(entity)}: kraft quota list", ExitCode.NOT_FOUND)
     _alter(http, entity, dict.fromkeys(found["limits"]))
@@ -150,7 +150,7 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
 
 
 def _alter(http: HttpClient, entity: Entity, limits: Mapping[str, float | None]) -> None:
-    http.send("POST", f"{PATH}:alter", {"data": [{"entity": entity, "limits": limits}]}, repeatable=True)
+    http.api.update_quotas({"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]})
 
 
 def _entity_text(entity: Entity) -> str:
@@ -163,11 +163,11 @@ def _entity_text(entity: Entity) -> str:
 # -- list --------------------------------------------------------------------------------------------------------------
 
 
-def _name(field: str) -> Callable[[Mapping[str, Any]], object]:
-    return lambda row: None if field not in row["entity"] else row["entity"][field] or "(default)"
+def _name(field: str) -> Callable[[QuotaData], object]:
+    return lambda row: None if field not in row["entity"] else row["entity"].get(field) or "(default)"
 
 
-def _limit(key: str, text: Callable[[float], str]) -> Callable[[Mapping[str, Any]], object]:
+def _limit(key: str, text: Callable[[float], str]) -> Callable[[QuotaData], object]:
     return lambda row: None if key not in row["limits"] else text(row["limits"][key])
 
 
@@ -198,5 +198,5 @@ def list_quotas() -> None:
     print_rows(invocation, COLUMNS, rows)
 
 
-def _read(http: HttpClient) -> list[dict[str, Any]]:
-    return [without_links(found) for found in http.get(PATH)["data"]]
+def _read(http: HttpClient) -> list[QuotaData]:
+    return [without_links(found) for found in http.api.list_quotas()["data"]]

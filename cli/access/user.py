@@ -8,7 +8,7 @@ import contextlib
 import secrets
 import sys
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -16,7 +16,7 @@ from broker.configuration.saved_text import NotTextError, decode_text
 from cli.client.bootstrap import keep_password
 from cli.client.completion import complete_users
 from cli.client.deletion import delete_each
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import HttpClient
 from cli.client.login import read_password_file
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -30,7 +30,6 @@ COMMANDS: Final = {
     "password": ("cli.access.user:password", "Replace a user's password."),
     "delete": ("cli.access.user:delete", "Delete users."),
 }
-PATH: Final = f"{CLUSTER}/users"
 COLUMNS: Final = (Column("USER", "user_name"), Column("MECHANISMS", "mechanisms"))
 RANDOM_BYTES: Final = 24
 STDIN: Final = "-"
@@ -65,7 +64,7 @@ def create(*, name: str, file: str | None, is_random: bool) -> None:
     client = HttpClient.of(invocation)
     chosen = _new_password(invocation, name, file=file, is_random=is_random)
     _mention_spaces(invocation, chosen)
-    client.send("POST", PATH, {"user_name": name, "password": chosen})
+    client.api.create_user({"user_name": name, "password": chosen})
     _report(invocation, name, f"Created user {name}", chosen if is_random else None)
 
 
@@ -79,7 +78,7 @@ def password(*, name: str, file: str | None, is_random: bool) -> None:
     client = HttpClient.of(invocation)
     chosen = _new_password(invocation, name, file=file, is_random=is_random)
     _mention_spaces(invocation, chosen)
-    client.send("PUT", f"{PATH}/{segment(name)}/password", {"password": chosen}, repeatable=True)
+    client.api.update_user_password(name, {"password": chosen})
     keep_password(client.server, name, chosen)
     _report(invocation, name, f"Changed the password of {name}", chosen if is_random else None)
     _mention_stale_files(invocation, name, chosen)
@@ -105,12 +104,12 @@ def _mention_stale_files(invocation: Invocation, name: str, password: str) -> No
 def list_all() -> None:
     """List the users and the mechanisms that they can log in with."""
     invocation = current()
-    rows: list[dict[str, Any]] = HttpClient.of(invocation).get_list(PATH)
+    rows = HttpClient.of(invocation).api.list_users()["data"]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
             print_data(row["user_name"])
         return
-    print_rows(invocation, COLUMNS, [{name: row[name] for name in ("user_name", "mechanisms")} for row in rows])
+    print_rows(invocation, COLUMNS, [{"user_name": row["user_name"], "mechanisms": row["mechanisms"]} for row in rows])
 
 
 @command()
@@ -123,7 +122,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
     login = client.server.access.login
     if login is not None and login.user in names:
         invocation.confirm(f"Delete {login.user}, the user that you are logged in as?")
-    delete_each("user", names, among=PATH, field="user_name", if_exists=if_exists, client=client)
+    delete_each("user", names, client.api.delete_user, field="user_name", if_exists=if_exists)
 
 
 def _new_password(invocation: Invocation, name: str, *, file: str | None, is_random: bool) -> str:

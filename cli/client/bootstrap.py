@@ -15,9 +15,9 @@ from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_
 from cli.local.ports import FIRST_HTTP_PORT, usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
+from kraft_log.core import settings
 
 LOOPBACK_HOSTS: Final = ("localhost", HOST, "::1")
-_SCHEMES: Final = ("http", "https")
 
 
 class Server(NamedTuple):
@@ -159,19 +159,9 @@ def _trusting(access: ServerAccess, file: Path | None) -> ServerAccess:
 
 def parse_server(text: str) -> Server:
     """Parse `host`, `host:port`, `[v6]:port`, `http://host:port/` or `https://...`."""
-    scheme, separator, rest = text.partition("://")
-    if not separator:
-        scheme, rest = "http", text
-    if "@" in rest:  # not repeated in the message: it may be a password
+    if "@" in text:  # not repeated in the message: it may be a password
         raise Failure("-b takes no user: name the user with --user, and the password's file", ExitCode.USAGE)
-    rest = rest.rstrip("/")
-    host, colon, port = rest.rpartition(":")
-    if not colon or rest.endswith("]"):
-        host, port = rest, str(FIRST_HTTP_PORT)
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        host = ""  # IPv6 without brackets, or a second port
-    if scheme not in _SCHEMES or not host or "/" in host or not port.isdecimal() or not 0 < int(port) <= 65535:
-        raise Failure(f"-b {text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082", ExitCode.USAGE)
-    return Server(scheme, host, int(port))
+    try:
+        return Server(*settings.parse_server(text))
+    except ValueError as error:
+        raise Failure(f"-b {error}", ExitCode.USAGE) from None

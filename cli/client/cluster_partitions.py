@@ -3,18 +3,29 @@
 A topic, partition or broker that does not exist raises Failure, before a command changes anything.
 """
 
+from __future__ import annotations
+
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
-from urllib.parse import urlencode
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypedDict, TypeVar, cast
 
 import click
 
-from cli.client.http_client import CLUSTER, HttpClient, segment
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count, nodes_text
 
-Row = dict[str, Any]
-PARTITIONS: Final = f"{CLUSTER}/partitions"
+if TYPE_CHECKING:
+    from cli.client.http_client import HttpClient
+    from kraft_log.api_types import (
+        BrokerData,
+        EndpointData,
+        PartitionData,
+        PartitionFailure,
+        ReassignmentData,
+        TopicData,
+    )
+
+Resource = TypeVar("Resource", bound=Mapping[str, object])
+State = Literal["unavailable", "under-min-isr", "under-replicated", "reassigning"]
 PAGE: Final = 10_000
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
 SCHEMAS_TOPIC: Final = "__schemas"
@@ -25,7 +36,7 @@ internal_option = click.option("--internal", is_flag=True, help="Include interna
 class Trouble(NamedTuple):
     """A problem: its `state` in the partition list, its count in the health resource, and a text."""
 
-    state: str
+    state: State
     counted_in: str
     words: str
 
@@ -73,12 +84,12 @@ def _are_numbers(text: str) -> bool:
     return all(item.isascii() and item.isdecimal() and len(item) < 11 for item in text.split(","))
 
 
-def list_brokers(client: HttpClient, *, with_lag: bool = False) -> list[Row]:
+def list_brokers(client: HttpClient, *, with_lag: bool = False) -> list[BrokerData]:
     """The registered brokers, sorted by id."""
-    return [without_links(found) for found in client.get_list(f"{CLUSTER}/brokers{'?lag=1' if with_lag else ''}")]
+    return [without_links(broker) for broker in client.api.list_brokers(lag=with_lag or None)["data"]]
 
 
-def endpoint_text(endpoint: Mapping[str, Any] | None) -> str | None:
+def endpoint_text(endpoint: EndpointData | None) -> str | None:
     """`host:port`, with an address of IPv6 in brackets."""
     if endpoint is None:
         return None
@@ -86,15 +97,17 @@ def endpoint_text(endpoint: Mapping[str, Any] | None) -> str | None:
     return f"{f'[{host}]' if ':' in host else host}:{endpoint['port']}"
 
 
-def list_partitions(client: HttpClient, *, topic: str | None = None, **wanted: object) -> list[Row]:
-    """The partitions of all topics or of one; `wanted` filters by `state` and `broker_id`."""
-    query = {"limit": PAGE, **wanted} | ({} if topic is None else {"topic": topic})
-    return [without_links(found) for found in client.get_list(f"{PARTITIONS}?{urlencode(query)}")]
+def list_partitions(
+    client: HttpClient, *, topic: str | None = None, state: State | None = None, broker_id: int | None = None
+) -> list[PartitionData]:
+    """The partitions of all topics or of one, possibly only those in a state or on a broker."""
+    listed = client.api.list_all_partitions(limit=PAGE, state=state, broker_id=broker_id, topic=topic)
+    return [without_links(partition) for partition in listed["data"]]
 
 
-def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[Row]:
+def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[PartitionData]:
     """The selected partitions; raises Failure if one does not exist."""
-    found: list[Row] = []
+    found: list[PartitionData] = []
     for topic in dict.fromkeys(selection.topic for selection in selections):
         rows = {row["partition_id"]: row for row in list_partitions(client, topic=topic)}
         choices = [selection.partitions for selection in selections if selection.topic == topic]
@@ -106,20 +119,19 @@ def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[R
     return found
 
 
-def reassignments(client: HttpClient) -> dict[tuple[str, int], Row]:
+def reassignments(client: HttpClient) -> dict[tuple[str, int], ReassignmentData]:
     """The reassignments in progress, by topic and partition."""
-    path = f"{CLUSTER}/topics/-/partitions/-/reassignment?limit={PAGE}"
-    return {key_of(found): without_links(found) for found in client.get_list(path)}
+    return {key_of(move): without_links(move) for move in client.api.list_all_reassignments(limit=PAGE)["data"]}
 
 
-def list_topics(client: HttpClient, *, internal: bool) -> list[Row]:
+def list_topics(client: HttpClient, *, internal: bool) -> list[TopicData]:
     """The topics, sorted by name."""
-    found = [without_links(topic) for topic in client.get_list(f"{CLUSTER}/topics")]
+    found = [without_links(topic) for topic in client.api.list_topics()["data"]]
     listed = [topic for topic in found if internal or not is_internal(topic)]
     return sorted(listed, key=lambda topic: str(topic["topic_name"]))
 
 
-def is_internal(topic: Row) -> bool:
+def is_internal(topic: TopicData) -> bool:
     return bool(topic.get("is_internal")) or topic["topic_name"] in INTERNAL_TOPICS
 
 
@@ -128,29 +140,32 @@ def internal_among(client: HttpClient, names: Iterable[str]) -> set[str]:
     return {
         name
         for name in set(names)
-        if name in INTERNAL_TOPICS or (name.startswith(SCHEMAS_TOPIC) and client.get(topic_path(name))["is_internal"])
+        if name in INTERNAL_TOPICS or (name.startswith(SCHEMAS_TOPIC) and client.api.get_topic(name)["is_internal"])
     }
 
 
-def topic_path(topic: str) -> str:
-    return f"{CLUSTER}/topics/{segment(topic)}"
+class OfPartition(TypedDict):
+    """Any answer that is about one partition."""
+
+    topic_name: str
+    partition_id: int
 
 
-def key_of(row: Mapping[str, Any]) -> tuple[str, int]:
+def key_of(row: OfPartition) -> tuple[str, int]:
     return row["topic_name"], row["partition_id"]
 
 
-def name_of(row: Mapping[str, Any]) -> str:
+def name_of(row: OfPartition) -> str:
     """`orders-0`, as Kafka writes it."""
     return f"{row['topic_name']}-{row['partition_id']}"
 
 
-def target_of(row: Mapping[str, Any]) -> list[int]:
+def target_of(row: PartitionData) -> list[int]:
     """The replicas, after the reassignment if there is one; the preferred leader first."""
     return [replica for replica in row["replica_ids"] if replica not in row["removing_replica_ids"]]
 
 
-def check_brokers(brokers: Sequence[Row], ids: Collection[int], *, must_serve: bool) -> None:
+def check_brokers(brokers: Sequence[BrokerData], ids: Collection[int], *, must_serve: bool) -> None:
     """Raise Failure if a broker is not registered, or with `must_serve` not in service."""
     known = {broker["broker_id"]: broker for broker in brokers}
     for broker_id in ids:
@@ -162,11 +177,11 @@ def check_brokers(brokers: Sequence[Row], ids: Collection[int], *, must_serve: b
             raise Failure(f"node {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
 
 
-def in_service(broker: Mapping[str, Any]) -> bool:
+def in_service(broker: BrokerData) -> bool:
     return not broker["is_fenced"] and not broker["is_draining"]
 
 
-def state_of(row: Mapping[str, Any]) -> str:
+def state_of(row: PartitionData) -> str:
     """The partition's problems and moves, the worst first; `ok` if there are none."""
     words = []
     replicas, in_sync = target_of(row), row["in_sync_replica_ids"]
@@ -181,13 +196,13 @@ def state_of(row: Mapping[str, Any]) -> str:
     return ", ".join(words) or "ok"
 
 
-def moving_of(row: Mapping[str, Any]) -> str:
+def moving_of(row: PartitionData) -> str:
     """The replicas that a reassignment adds and removes, as `+4 -1`; empty without one."""
     coming = [f"+{replica}" for replica in row["adding_replica_ids"]]
     return " ".join([*coming, *(f"-{replica}" for replica in row["removing_replica_ids"])])
 
 
-def behind_of(row: Mapping[str, Any]) -> str:
+def behind_of(row: PartitionData) -> str:
     """The replicas that are not in sync with their lag in records, as `2 by 1,234`; `?` if unknown."""
     followers = {follower["broker_id"]: follower["lag"] for follower in row["followers"] or ()}
     lacking = [replica for replica in row["replica_ids"] if replica not in row["in_sync_replica_ids"]]
@@ -198,16 +213,17 @@ def behind_of(row: Mapping[str, Any]) -> str:
     return ", ".join(words)
 
 
-def without_links(resource: Mapping[str, Any]) -> Row:
-    """A resource of the HTTP API without its links."""
-    return {
+def without_links(resource: Resource) -> Resource:
+    """A resource of the HTTP API without its links, for printing. It keeps its type, since no command reads a link."""
+    kept = {
         key: value
         for key, value in resource.items()
         if key not in ("kind", "metadata") and not (isinstance(value, dict) and set(value) == {"related"})
     }
+    return cast("Resource", kept)
 
 
-def failures_text(failures: Sequence[Mapping[str, Any]], what: str) -> str:
+def failures_text(failures: Sequence[PartitionFailure], what: str) -> str:
     """A message about partitions for which a request failed; it names the first five."""
     lines = [f"{name_of(failure)}: {failure['message']}" for failure in failures[:5]]
     if len(failures) > len(lines):

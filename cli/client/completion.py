@@ -40,24 +40,26 @@ def _completer(names_of: Callable[["HttpClient"], Collection[str]]) -> Completer
 
 
 def _topics(client: "HttpClient") -> Collection[str]:
-    return [found["topic_name"] for found in client.get_list("/v3/clusters/-/topics")]
+    return [found["topic_name"] for found in client.api.list_topics()["data"]]
 
 
 def _partitions(client: "HttpClient") -> Collection[str]:
-    found = client.get_list("/v3/clusters/-/partitions?limit=10000")
+    found = client.api.list_all_partitions(limit=10_000)["data"]
     return [f"{row['topic_name']}-{row['partition_id']}" for row in found]
 
 
 def _groups(client: "HttpClient") -> Collection[str]:
-    return [found["consumer_group_id"] for found in client.get_list("/v3/clusters/-/consumer-groups")]
+    return [found["consumer_group_id"] for found in client.api.list_consumer_groups()["data"]]
 
 
 def _transactions(client: "HttpClient") -> Collection[str]:
-    return [found["transactional_id"] for found in client.get("/v3/clusters/-/transactions?state=open")["data"]]
+    return [
+        found["transactional_id"] for found in client.api.using(first_page=True).list_transactions(state="open")["data"]
+    ]
 
 
 def _users(client: "HttpClient") -> Collection[str]:
-    return [found["user_name"] for found in client.get_list("/v3/clusters/-/users")]
+    return [found["user_name"] for found in client.api.list_users()["data"]]
 
 
 complete_topics = _completer(_topics)

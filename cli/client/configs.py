@@ -1,7 +1,7 @@
 """Show and change the settings of a topic or a group."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Literal
 
 import click
 
@@ -10,6 +10,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, print_rows
+from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
 
 _COLUMNS: Final = (
     Column("SETTING", "name"),
@@ -18,23 +19,44 @@ _COLUMNS: Final = (
 )
 
 
-def change_or_show(path: str, owner: str, *, settings: Sequence[str], deleted: Sequence[str]) -> None:
-    """Set `key=value` texts and delete keys, all or none; without either print all settings at `path`."""
+def change_or_show(
+    kind: Literal["topic", "group"], name: str, *, settings: Sequence[str], deleted: Sequence[str]
+) -> None:
+    """Set `key=value` texts and delete keys, all or none; without either print all settings."""
     invocation = current()
     client = HttpClient.of(invocation)
-    changes = [{**split_setting(text), "operation": "SET"} for text in settings]
+    changes: list[AlteredConfig] = [
+        {"name": key, "value": value, "operation": "SET"} for key, value in map(split_setting, settings)
+    ]
     changes += [{"name": key, "operation": "DELETE"} for key in deleted]
     if changes:
-        client.send("POST", f"{path}:alter", {"data": changes}, repeatable=True)
+        alter_configs(client, kind, name, changes)
         if not invocation.is_machine_readable:
-            click.echo(f"Changed {count(len(changes), 'setting')} of {printable(owner)}.")
+            click.echo(f"Changed {count(len(changes), 'setting')} of {kind} {printable(name)}.")
             return
-    print_rows(invocation, _COLUMNS, [without_links(entry) for entry in client.get_list(path)])
+    print_rows(invocation, _COLUMNS, [without_links(entry) for entry in list_configs(client, kind, name)])
 
 
-def split_setting(text: str) -> dict[str, str]:
-    """The name and the value of `key=value`, as requests have them."""
+def alter_configs(
+    client: HttpClient, kind: Literal["topic", "group"], name: str, changes: Sequence[AlteredConfig]
+) -> None:
+    """Change settings of a topic or a group, all or none."""
+    alter = client.api.update_topic_config_batch if kind == "topic" else client.api.update_group_config_batch
+    alter(name, {"data": changes})
+
+
+def list_configs(
+    client: HttpClient, kind: Literal["topic", "group"], name: str
+) -> Sequence[TopicConfigData | GroupConfigData]:
+    """All settings of a topic or a group."""
+    return (
+        client.api.list_topic_configs(name)["data"] if kind == "topic" else client.api.list_group_configs(name)["data"]
+    )
+
+
+def split_setting(text: str) -> tuple[str, str]:
+    """The name and the value of `key=value`."""
     key, equals, value = text.partition("=")
     if not equals or not key:
         raise click.UsageError(f"-c {text}: expected key=value.")
-    return {"name": key.strip(), "value": value.strip()}
+    return key.strip(), value.strip()

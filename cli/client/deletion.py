@@ -1,10 +1,10 @@
 """Deletes topics or consumer groups by name, one request each."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import click
 
-from cli.client.http_client import HttpClient, RequestFailure, segment
+from cli.client.http_client import RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -12,17 +12,13 @@ from cli.terminal.rendering import print_rows
 
 
 def delete_each(
-    kind: str, names: Iterable[str], *, among: str, field: str, if_exists: bool, client: HttpClient | None = None
+    kind: str, names: Iterable[str], delete: Callable[[str], object], *, field: str, if_exists: bool
 ) -> None:
-    """Delete the named resources; stops at the first failure.
-
-    `among`: the path of their collection; `field`: the field of the name in JSON.
-    """
-    invocation = current()
-    client, deleted = client or HttpClient.of(invocation), []
+    """Delete the named resources; stops at the first failure. `field`: the field of the name in JSON."""
+    invocation, deleted = current(), []
     for name in names:
         try:
-            client.request("DELETE", f"{among}/{segment(name)}")
+            delete(name)
         except RequestFailure as failure:
             if failure.outcome_is_unknown:
                 message = f"{failure.message}; {kind} {name} may have been deleted: kraft {kind} list"

@@ -1,16 +1,23 @@
 """The HTTP listeners of all nodes of a cluster, as its brokers advertise them."""
 
-from collections.abc import Sequence
+from __future__ import annotations
+
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from cli.client.bootstrap import LOOPBACK_HOSTS, Server, readable_cluster, with_access
-from cli.client.cluster_partitions import Row, list_brokers
-from cli.client.http_client import HttpClient
+from cli.client.cluster_partitions import list_brokers
 from cli.client.login import chosen_access
-from cli.terminal.invocation import Invocation
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cli.client.http_client import HttpClient
+    from cli.terminal.invocation import Invocation
+    from kraft_log.api_types import BrokerData
 
 
-def node_servers(invocation: Invocation, reached: Server, brokers: Sequence[Row]) -> dict[int, Server]:
+def node_servers(invocation: Invocation, reached: Server, brokers: Sequence[BrokerData]) -> dict[int, Server]:
     """Return the listener of each broker, with the same login as `reached`, the node that listed them.
 
     Leaves out those that would get the password unencrypted over a network that it has not crossed yet.
@@ -32,7 +39,7 @@ def _may_have_password(server: Server, reached: Server) -> bool:
     return server.access.login is None or is_private or reached.host not in LOOPBACK_HOSTS
 
 
-def add_nodes(invocation: Invocation, client: HttpClient, brokers: Sequence[Row] | None = None) -> None:
+def add_nodes(invocation: Invocation, client: HttpClient, brokers: Sequence[BrokerData] | None = None) -> None:
     """Let the client go on with the cluster's other nodes if those that it knows go away."""
     listed = node_servers(invocation, client.server, list_brokers(client) if brokers is None else brokers)
     places = {(server.host, server.port) for server in client.servers}

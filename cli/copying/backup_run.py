@@ -33,7 +33,7 @@ from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.client.cluster_partitions import list_topics
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.cluster_state import keep_topics, read_cluster_state, select_topics
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
@@ -112,7 +112,7 @@ async def publish(store: Store, result: BackupResult) -> None:
 def _transactional_ids(client: HttpClient) -> dict[int, str]:
     """Of the open transactions that the user may describe, by producer id. The backup does not depend on them."""
     with contextlib.suppress(Failure):
-        rows = client.get_list(f"{CLUSTER}/transactions?state=open")
+        rows = client.api.list_transactions(state="open")["data"]
         return {row["producer_id"]: row["transactional_id"] for row in rows}
     return {}
 

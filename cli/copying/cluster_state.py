@@ -2,30 +2,27 @@
 
 import re
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import replace
 
 from archive.checkpoints import SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
-
-STORE_FILE: Final = "application/vnd.kraft.archive"
 
 
 def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
     """The whole state needs Alter on the cluster; the other has only the topics and groups that the user may see."""
-    path = f"{CLUSTER}/state" if is_whole else f"{CLUSTER}/topics/-/state"
+    api = client.api.using(attempt_s=ATTEMPT_S)
     try:
-        answer = client.request("GET", path, headers={"Accept": STORE_FILE}, repeatable=True, attempt_s=ATTEMPT_S)
+        content = api.get_cluster_state() if is_whole else api.get_topics_state()
     except RequestFailure as failure:
         if failure.status == 404:
             raise Failure(f"{client.server} has no backups: upgrade all nodes, then kraft cluster upgrade") from None
         if failure.status == 403 and is_whole:
             failure.message += "; --topics needs only rights on topics and groups"
         raise
-    return decode_checkpoint(answer.body, place=f"the answer of {client.server}")
+    return decode_checkpoint(content, place=f"the answer of {client.server}")
 
 
 def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]) -> Checkpoint:

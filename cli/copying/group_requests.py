@@ -1,10 +1,12 @@
 """The requests that set a group's offsets or settings, for every name that a Kafka client can give a group."""
 
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final
 
-from cli.client.http_client import CLUSTER, segment
 from cli.terminal.plain_text import printable
+from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
+from kraft_log.core.calls import Call, segment
+from kraft_log.core.session import CALLS
 
 OFFSETS_AT_ONCE: Final = 1_000
 NAMES_BYTES_MAX: Final = 250_000
@@ -13,22 +15,28 @@ SEGMENT_LENGTH_MAX: Final = 1_000
 SHOWN_MAX: Final = 80
 
 
-class GroupRoute(NamedTuple):
-    """A route with the name in the path, which release 0.2.0 has too, and its twin with the name in the body."""
-
-    with_name: str
-    without_name: str
-
-    def request(self, group_id: str, document: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
-        """The path and the body."""
-        if fits_into_path(group_id):
-            return CLUSTER + self.with_name.format(segment(group_id)), document
-        return CLUSTER + self.without_name, {"group_id": group_id, **document}
+# Each request has a route with the group's name in its path, which older nodes know, and one with the name in its body.
 
 
-COMMIT: Final = GroupRoute("/consumer-groups/{}/offsets:commit", "/consumer-groups:commit")
-QUEUE_RESTORE: Final = GroupRoute("/share-groups/{}/offsets:restore", "/share-groups:restore")
-CONFIGS: Final = GroupRoute("/groups/{}/configs:alter", "/group-configs:alter")
+def commit_call(group_id: str, commit: GroupOffsetCommit) -> Call[object]:
+    """The call that commits offsets of a consumer group."""
+    if fits_into_path(group_id):
+        return CALLS.commit_consumer_group_offsets(group_id, commit)
+    return CALLS.commit_named_group_offsets({"group_id": group_id, **commit})
+
+
+def queue_restore_call(group_id: str, restore: ShareGroupRestore) -> Call[object]:
+    """The call that sets which jobs a share group has finished."""
+    if fits_into_path(group_id):
+        return CALLS.restore_share_group_offsets(group_id, restore)
+    return CALLS.restore_named_share_group({"group_id": group_id, **restore})
+
+
+def configs_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object]:
+    """The call that changes settings of a group."""
+    if fits_into_path(group_id):
+        return CALLS.update_group_config_batch(group_id, {"data": changes})
+    return CALLS.update_named_group_configs({"group_id": group_id, "data": changes})
 
 
 def fits_into_path(group_id: str) -> bool:

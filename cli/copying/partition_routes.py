@@ -4,19 +4,20 @@ Each request is repeated while that may help, at most for the command's timeout,
 """
 
 import asyncio
-from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from archive.objects import decode_object
 from broker.copying.next_object import LastBatch, NextObject
 from broker.errors import ExpectedOffsetError
-from cli.client.cluster_partitions import topic_path
-from cli.client.http_client import Answer, HttpClient, RequestFailure
-from cli.copying.cluster_state import STORE_FILE
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.workers import ATTEMPT_S
+from kraft_log.core.calls import Answer, Call
+from kraft_log.core.session import CALLS
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import CopyReceipt
 
 QUOTA_WAITS_MAX: Final = 100
-_BATCHES: Final = {"Content-Type": "application/vnd.kafka.recordbatch"}
 
 
 class PartitionReader(Protocol):
@@ -44,31 +45,32 @@ class PartitionRoutes:
         self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, waits_for_leader: bool = True
     ) -> None:
         self._client = client
-        self._path = f"{topic_path(topic_name)}/partitions/{partition}"
+        self._place = topic_name, partition
         self._topic_id = topic_id
         self._waits_for_leader = waits_for_leader
         self._is_patient = True
 
     async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
-        query = f"offset={offset}" + (
-            "" if last is None else f"&last_crc={last.crc}&last_leader_epoch={last.leader_epoch}"
+        last_crc, last_epoch = (None, None) if last is None else (last.crc, last.leader_epoch)
+        call = CALLS.read_object(
+            *self._place, topic_id=self._topic_id, offset=offset, last_crc=last_crc, last_leader_epoch=last_epoch
         )
         try:
-            answer = await self._request("GET", query, {"Accept": STORE_FILE})
+            answer = await self._request(call)
         except RequestFailure as failure:
             if failure.status in {409, 416}:
                 return None
             raise
         stored, headers = decode_object(answer.body, place=f"the answer of {self._client.server}"), answer.headers
-        end_text = headers.get("High-Watermark")
+        end_text = headers.get("high-watermark")
         found = NextObject(
             stored,
-            log_start_offset=int(headers["Log-Start-Offset"]),
-            last_stable_offset=int(headers["Last-Stable-Offset"]),
-            last_crc=int(headers["Last-Batch-Crc"]),
-            is_cleaned=headers["Is-Cleaned"] == "true",
+            log_start_offset=int(headers["log-start-offset"]),
+            last_stable_offset=int(headers["last-stable-offset"]),
+            last_crc=int(headers["last-batch-crc"]),
+            is_cleaned=headers["is-cleaned"] == "true",
             high_watermark=await asyncio.to_thread(self._ask_for_end) if end_text is None else int(end_text),
-            open_producer_id=int(headers.get("Open-Producer-Id", -1)),
+            open_producer_id=int(headers.get("open-producer-id", -1)),
         )
         if stored.head.end_offset < found.last_stable_offset:
             self._turn_to_leader(answer)
@@ -76,59 +78,48 @@ class PartitionRoutes:
 
     def _ask_for_end(self) -> int:
         """The high watermark, which a node of release 0.2.0 does not send with an object."""
-        return int(self._client.get(f"{self._path}/offset")["latest_offset"])
+        return self._client.api.list_partition_offsets(*self._place)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
-        answer = await self._write(expected_offset, "", batches)
+        answer = await self._write(expected_offset, None, batches)
         self._turn_to_leader(answer)
-        return int(answer.document()["log_end_offset"])
+        receipt: CopyReceipt = answer.document()
+        return receipt["log_end_offset"]
 
     async def end_at(self, expected_offset: int, end_offset: int) -> None:
-        await self._write(expected_offset, f"&end_offset={end_offset}", b"")
+        await self._write(expected_offset, end_offset, b"")
 
     async def start_at(self, start_offset: int) -> None:
-        path, start = f"{self._path}/records:trim", {"before_offset": start_offset}
-        await asyncio.to_thread(
-            self._client.send,
-            "POST",
-            path,
-            start,
-            repeatable=True,
-            retry=self._waits_for_leader,
-            patient=self._is_patient,
-        )
+        api = self._client.api.using(repeatable=True, retry=self._waits_for_leader, patient=self._is_patient)
+        await asyncio.to_thread(api.trim_partition, *self._place, {"before_offset": start_offset})
 
-    async def _write(self, expected_offset: int, query: str, body: bytes | bytearray) -> Answer:
+    async def _write(self, expected_offset: int, end_offset: int | None, body: bytes | bytearray) -> Answer:
+        call = CALLS.copy_batches(
+            *self._place, topic_id=self._topic_id, expected_offset=expected_offset, end_offset=end_offset
+        )
         try:
-            return await self._request("POST", f"expected_offset={expected_offset}{query}", _BATCHES, body)
+            return await self._request(call._replace(body=body))
         except RequestFailure as failure:
             if failure.status != 412:
                 raise
-            end_offset = failure.document["log_end_offset"]
-        raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=end_offset)
+            log_end_offset = failure.document["log_end_offset"]
+        raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log_end_offset)
 
-    async def _request(
-        self, method: str, query: str, headers: Mapping[str, str], body: bytes | bytearray | None = None
-    ) -> Answer:
+    async def _request(self, call: Call[object]) -> Answer:
         """A quota only slows a copy down, although the wait for a few objects may exceed the timeout."""
         for _ in range(QUOTA_WAITS_MAX):
             try:
-                return await self._attempt(method, query, headers, body)
+                return await self._attempt(call)
             except RequestFailure as failure:
                 if failure.status != 429:
                     raise
-                await asyncio.sleep(failure.document.get("retry_after_s") or 1)
-        return await self._attempt(method, query, headers, body)
+                await asyncio.sleep(failure.retry_after_s or 1)
+        return await self._attempt(call)
 
-    async def _attempt(
-        self, method: str, query: str, headers: Mapping[str, str], body: bytes | bytearray | None
-    ) -> Answer:
+    async def _attempt(self, call: Call[object]) -> Answer:
         return await asyncio.to_thread(
             self._client.request,
-            method,
-            f"{self._path}/batches?topic_id={self._topic_id}&{query}",
-            body=body,
-            headers=headers,
+            call,
             repeatable=True,
             retry=self._waits_for_leader,
             attempt_s=ATTEMPT_S,
@@ -137,7 +128,7 @@ class PartitionRoutes:
 
     def _turn_to_leader(self, answer: Answer) -> None:
         """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
-        client, url = self._client, answer.headers.get("X-Leader-Url")
+        client, url = self._client, answer.headers.get("x-leader-url")
         if any(server.url == url for server in client.servers):
             while client.server.url != url:
                 client.next_server()
@@ -153,5 +144,5 @@ class SingleAttempts(PartitionRoutes):
         """As the last answer has named it."""
 
     def _turn_to_leader(self, answer: Answer) -> None:
-        if (text := answer.headers.get("X-Leader-Id", "")).isdecimal():
+        if (text := answer.headers.get("x-leader-id", "")).isdecimal():
             self.leader_id = int(text)

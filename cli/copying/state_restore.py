@@ -7,21 +7,29 @@ each step returns a line for each such item.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar, cast
 
 import msgspec
 
 from archive.checkpoints import GROUP_SETTINGS, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.checkpoint_texts import lines_text, names_text
-from cli.copying.group_requests import COMMIT, CONFIGS, QUEUE_RESTORE, group_text, offsets_at_once
+from cli.copying.group_requests import (
+    commit_call,
+    configs_call,
+    group_text,
+    offsets_at_once,
+    queue_restore_call,
+)
 from cli.copying.topic_restore import STORE_SETTINGS
 from cli.copying.workers import in_threads
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
+from kraft_log.api_types import AlteredConfig, AlteredQuota, NewAcl, OffsetToCommit, RestoredPartition
+from kraft_log.core.calls import Call
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials
@@ -47,16 +55,16 @@ def _noting_refusal(problems: list[str], item: str) -> Iterator[None]:
         problems.append(printable(f"{item}: {failure.message}"))
 
 
-def _send_all(client: HttpClient, path: str, entries: Sequence[T], describe: Callable[[T], str]) -> list[str]:
+def _send_all(send: Callable[[Sequence[T]], object], entries: Sequence[T], describe: Callable[[T], str]) -> list[str]:
     """Send entries in large requests. The cluster refuses those as a whole, so then each entry is sent by itself."""
     problems: list[str] = []
     for some in runs(entries, ENTRIES_AT_ONCE):
         refusals: list[str] = []
-        with _noting_refusal(refusals, path):
-            client.send("POST", path, {"data": some}, repeatable=True)
+        with _noting_refusal(refusals, ""):
+            send(some)
         for entry in some if refusals else ():
             with _noting_refusal(problems, describe(entry)):
-                client.send("POST", path, {"data": [entry]}, repeatable=True)
+                send([entry])
     return problems
 
 
@@ -78,7 +86,7 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
     problems += _create_acls(client, [acl for acl in acls if acl.entry.permission is not Permission.DENY])
     if _STRICTNESS.index(access.control) > _STRICTNESS.index(present.control):
         try:
-            client.send("PUT", f"{CLUSTER}/access-control", {"control": access.control}, repeatable=True)
+            client.api.update_access_control(msgspec.to_builtins({"control": access.control}))
         except RequestFailure as failure:
             if failure.status != 409:
                 raise
@@ -92,8 +100,7 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
 
 def _create_acls(client: HttpClient, acls: list[Acl]) -> list[str]:
     return _send_all(
-        client,
-        f"{CLUSTER}/acls:batch",
+        lambda some: client.api.batch_create_acls({"data": some}),
         [acl_document(acl) for acl in acls],
         lambda acl: f"the ACL of {acl['principal']} on {group_text(acl['resource_name'])}",
     )
@@ -103,13 +110,13 @@ def _create_user(client: HttpClient, name: str, credentials: Credentials) -> Non
     verifiers = {mechanism.value: msgspec.structs.asdict(one) for mechanism, one in credentials.items()}
     try:
         document = msgspec.to_builtins({"user_name": name, "verifiers": verifiers})
-        client.send("POST", f"{CLUSTER}/users:restore", document, repeatable=True)
+        client.api.using(repeatable=True).restore_user(document)
     except RequestFailure as failure:
         if failure.status != 409:
             raise
 
 
-def acl_document(acl: Acl) -> dict[str, str]:
+def acl_document(acl: Acl) -> NewAcl:
     return {
         "resource_type": acl.pattern.resource_type.name,
         "resource_name": acl.pattern.name,
@@ -135,13 +142,16 @@ async def restore_settings(
         left_out = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
         current().notice(f"This cluster has other topics, so these settings of all brokers are left out: {left_out}.")
     elif settings:
-        path = f"{CLUSTER}/broker-configs:alter"
-        problems += _send_all(client, path, _changes(settings), lambda change: f"the setting {change['name']}")
+        problems += _send_all(
+            lambda some: client.api.update_cluster_configs({"data": some}),
+            _changes(settings),
+            lambda change: f"the setting {change['name']}",
+        )
     existing, group_settings = group_settings_of(present), group_settings_of(checkpoint)
 
     def configure(own: HttpClient, group_id: str) -> None:
         with _noting_refusal(problems, f"the settings of group {group_text(group_id)}"):
-            own.send("POST", *CONFIGS.request(group_id, {"data": _changes(group_settings[group_id])}), repeatable=True)
+            own.ask(configs_call(group_id, _changes(group_settings[group_id])))
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):
@@ -149,26 +159,32 @@ async def restore_settings(
     return problems
 
 
-def _changes(configs: Mapping[str, str]) -> list[dict[str, str]]:
+def _changes(configs: Mapping[str, str]) -> list[AlteredConfig]:
     return [{"name": name, "value": value} for name, value in configs.items()]
 
 
 def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) -> list[str]:
     """Call it after the records, which a quota would slow down."""
     existing = dict(present.quotas)
-    changes: list[dict[str, Any]] = []
+    changes: list[AlteredQuota] = []
     for entity, limits in access.quotas:
         if entity not in existing:
             names = {field: name for field, name in msgspec.structs.asdict(entity).items() if name is not None}
             changes.append(
-                {"entity": {key: None if one == ANY else one for key, one in names.items()}, "limits": limits}
+                msgspec.to_builtins(
+                    {"entity": {key: None if name == ANY else name for key, name in names.items()}, "limits": limits}
+                )
             )
-    return _send_all(client, f"{CLUSTER}/quotas:alter", changes, lambda change: f"the quota of {change['entity']}")
+    return _send_all(
+        lambda some: client.api.update_quotas({"data": some}),
+        changes,
+        lambda change: f"the quota of {change['entity']}",
+    )
 
 
 def running_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
     """The checkpoint's groups that have members here; their offsets can't be set."""
-    rows = client.get_list(f"{CLUSTER}/consumer-groups") if checkpoint.groups else []
+    rows = client.api.list_consumer_groups()["data"] if checkpoint.groups else []
     return [
         group_text(row["consumer_group_id"])
         for row in rows
@@ -192,16 +208,16 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
         group_id, committed = group
         kept = [(one, end) for one in committed if (end := ends.get((one.topic, one.partition))) is not None]
         with _noting_refusal(problems, f"the offsets of group {group_text(group_id)} (`kraft group seek` sets them)"):
-            for path, document in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
-                own.send("POST", path, document, repeatable=True, patient=True)
+            for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
+                own.ask(call, patient=True)
 
     await in_threads(client, checkpoint.groups.items(), commit)
     return sorted(problems)
 
 
-def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:
     """Paths and bodies; `kept` has the end of each partition's copy."""
-    offsets = [
+    offsets: list[OffsetToCommit] = [
         {
             "topic_name": one.topic,
             "partition_id": one.partition,
@@ -212,12 +228,12 @@ def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tup
         if one.offset >= 0 and one.queue is None
     ]
     for some in runs(offsets, offsets_at_once(group_id)):
-        yield COMMIT.request(group_id, {"offsets": some})
+        yield commit_call(group_id, {"offsets": some})
 
 
-def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[tuple[str, object]]:
+def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:
     """As `_commits`, for a share group."""
-    partitions: list[dict[str, Any]] = []
+    partitions: list[RestoredPartition] = []
     entries_count = 0
     for index, (one, end) in enumerate(kept):
         if (queue := one.queue) is None:
@@ -236,9 +252,8 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
         if queue.letters is not None:
             partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
             entries_count += len(queue.letters.waiting)
-        partitions.append(partition)
+        partitions.append(cast("RestoredPartition", partition))  # the stored state has the names of the route
         entries_count += 1 + len(queue.unfinished)
         if entries_count >= offsets_at_once(group_id) or index == len(kept) - 1:
-            document = {"partitions": partitions, "has_presets": queue.has_presets}
-            yield QUEUE_RESTORE.request(group_id, document)
+            yield queue_restore_call(group_id, {"partitions": partitions, "has_presets": queue.has_presets})
             partitions, entries_count = [], 0

@@ -1,27 +1,25 @@
 """`kraft backup` without a URL: the cluster writes a checkpoint to its own store."""
 
-from typing import Any, Final
+from typing import Final
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.checkpoint_texts import lines_text, names_text, time_text
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count, print_document, size
+from kraft_log.api_types import CheckpointData
+from kraft_log.core.session import CALLS
 
 CHECKPOINT_S: Final = 120.0
 
 
-def write_checkpoint(client: HttpClient) -> dict[str, Any]:
+def write_checkpoint(client: HttpClient) -> CheckpointData:
     try:
-        answer = client.request(
-            "POST", f"{CLUSTER}/remote-storage/checkpoints", repeatable=True, retry=False, wait_s=CHECKPOINT_S
-        )
+        return client.ask(CALLS.create_checkpoint()._replace(wait_s=CHECKPOINT_S), retry=False)
     except RequestFailure as failure:
         if failure.status == 404:
             raise Failure(f"{client.server} has no store: upgrade all nodes, then kraft cluster upgrade") from None
         raise
-    written: dict[str, Any] = answer.document()
-    return written
 
 
 def back_up_to_store(client: HttpClient) -> None:

@@ -8,14 +8,14 @@ that they are copies, and lets health and that run see a take-over that was inte
 
 import time
 from collections.abc import Collection
-from typing import Any
+from typing import Any, cast
 
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, is_adoptable
 from archive.store import Store
-from cli.client.cluster_partitions import list_topics, topic_path
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.cluster_partitions import list_topics
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying import state_restore
 from cli.copying.checkpoint_texts import lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
@@ -28,6 +28,9 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import duration
+from kraft_log.api_types import Adoption, AlteredConfigs, NewestCheckpoint
+from kraft_log.core.calls import Call, T
+from kraft_log.core.session import CALLS
 from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
 from metadata.topic_configs import MIRROR_SOURCE
 
@@ -39,14 +42,14 @@ async def take_over(
 ) -> list[str]:
     """Returns a line for each item that was not restored. `newest_number` is that of the store's newest checkpoint."""
     plan = _plan(store, checkpoint, newest_number)
-    adoption = plan | {"replication_factor": choices.replication_factor, "configs": choices.configs}
+    adoption = cast("Adoption", plan) | {"replication_factor": choices.replication_factor, "configs": choices.configs}
     present = read_cluster_state(client, is_whole=True)
     assert checkpoint.access is not None
     assert present.access is not None
     sources = _mirror_sources(client)
     known = {topic.topic_id for topic in present.topics if sources.get(topic.name) == DAMAGED_SOURCE}
     known_names = [topic.name for topic in checkpoint.topics if topic.topic_id in known and not is_adoptable(topic)]
-    is_owner = _send(client, "adopt", adoption | {"validate_only": True})
+    is_owner = _adopt(client, adoption | {"validate_only": True})
     if is_owner:
         current().notice("An earlier run has made this cluster the owner of the store, and this one finishes its work.")
         _finish(client)
@@ -61,7 +64,7 @@ async def take_over(
     damaged = await find_damaged_topics(store, copied, known_names)
     if damaged.reasons:
         adoption["damaged_topics"] = damaged.new_names
-        _send(client, "adopt", adoption | {"validate_only": True})
+        _adopt(client, adoption | {"validate_only": True})
     topics = TopicRestore(client, store, damaged.without_damage(copied), choices, mark=TAKE_OVER_MARK)
     await topics.check()
     schemas = schemas_to_restore(client, checkpoint)
@@ -74,11 +77,11 @@ async def take_over(
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
-    _send(client, "adopt", adoption)
+    _adopt(client, adoption)
     problems += await topics.write_records()
     problems += await state_restore.restore_groups(client, groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
-    _send(client, "take-over", plan)
+    _send(client, CALLS.take_over_store(plan))
     topics.open()
     _finish(client)
     # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
@@ -90,7 +93,7 @@ async def take_over(
 def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
     """`--after-rehearsal`: become the owner again, and take nothing from what the last owner has written."""
     plan = _plan(store, checkpoint, checkpoint.number) | {"after_rehearsal": True}
-    is_owner = _send(client, "adopt", plan | {"validate_only": True})
+    is_owner = _adopt(client, cast("Adoption", plan) | {"validate_only": True})
     if not is_owner:
         _check_abandoned(checkpoint, _mirror_sources(client), ())
         current().confirm(
@@ -99,28 +102,29 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
                 "deleted, and this cluster's topics stay as they are. Take the store back?"
             )
         )
-        _send(client, "take-over", plan)
+        _send(client, CALLS.take_over_store(plan))
     _finish(client)
 
 
-def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> dict[str, Any]:
+def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestCheckpoint:
     """The fields that both requests have. Nodes of release 0.2.0 refuse the optional ones, so they are left out."""
     if checkpoint.token is None or checkpoint.access is None:
         raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
-    plan = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
+    plan: NewestCheckpoint = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
     return plan if newest_number == checkpoint.number else plan | {"newest_checkpoint": newest_number}
 
 
-def _send(client: HttpClient, step: str, document: dict[str, Any]) -> bool:
+def _adopt(client: HttpClient, adoption: Adoption) -> bool:
     """Send a step; returns whether its answer says that an interrupted run has made the cluster the owner already."""
-    is_repeatable = step == "adopt"
+    return bool(_send(client, CALLS.adopt_stored_topics(adoption)._replace(is_repeatable=True)).get("is_owner"))
+
+
+def _send(client: HttpClient, call: Call[T]) -> T:
     try:
-        path = f"{CLUSTER}/remote-storage:{step}"
-        answer = client.send("POST", path, document, repeatable=is_repeatable, wait_s=ADOPTION_S, patient=True)
+        return client.ask(call._replace(wait_s=ADOPTION_S), patient=True)
     except RequestFailure as failure:
         failure.message += failure.replicas_hint
         raise
-    return bool(answer.get("is_owner"))
 
 
 def _mirror_sources(client: HttpClient) -> dict[str, str]:
@@ -131,10 +135,10 @@ def _mirror_sources(client: HttpClient) -> dict[str, str]:
 
 def _finish(client: HttpClient) -> None:
     """Open the topics that an interrupted run has left read-only, and write the cluster's first own checkpoint."""
-    change = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    change: AlteredConfigs = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
     for name, source in _mirror_sources(client).items():
         if source.startswith(TAKE_OVER_MARK):
-            client.send("POST", f"{topic_path(name)}/configs:alter", change, repeatable=True, patient=True)
+            client.api.using(patient=True).update_topic_config_batch(name, change)
     try:
         write_checkpoint(client)
     except Failure as failure:

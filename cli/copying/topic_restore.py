@@ -8,13 +8,13 @@ import contextlib
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable
 from archive.partition_files import PartitionFiles
 from archive.store import Store
-from cli.client.cluster_partitions import list_topics, topic_path
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.cluster_partitions import list_topics
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
 from cli.copying.partition_restore import PartitionRestore
 from cli.copying.partition_routes import PartitionRoutes
@@ -22,6 +22,7 @@ from cli.copying.stored_records import CurrentCopies, committed_batches, read_ma
 from cli.copying.workers import CopyProgress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
+from kraft_log.api_types import AlteredConfig, NewTopic
 from metadata.topic_configs import MIRROR_SOURCE
 from wire.identifiers import uuid_to_text
 
@@ -53,7 +54,7 @@ class _Topic:
 def end_of(client: HttpClient, name: str, partition: int) -> int:
     """The next offset of a partition; -1 if there is no such partition."""
     try:
-        return int(client.get(f"{topic_path(name)}/partitions/{partition}/offset")["latest_offset"])
+        return client.api.list_partition_offsets(name, partition)["latest_offset"]
     except RequestFailure as failure:
         if failure.status == 404:
             return -1
@@ -118,7 +119,7 @@ class TopicRestore:
             topic.topic_id = ids.get(topic.name)
             if topic.topic_id is None:
                 continue
-            source = self._client.get(f"{topic_path(topic.name)}/configs/{MIRROR_SOURCE}")["value"]
+            source = self._client.api.get_topic_config(topic.name, MIRROR_SOURCE)["value"] or ""
             if source != topic.source and source.startswith(start := self._source_of(topic.copy)):
                 number = source.removeprefix(start).partition(":")[0]
                 raise Failure(
@@ -151,7 +152,7 @@ class TopicRestore:
 
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
         try:
-            client.send("POST", f"{CLUSTER}/topics", self._creation(topic) | {"validate_only": True}, repeatable=True)
+            client.api.using(repeatable=True).create_topic(self._creation(topic) | {"validate_only": True})
         except RequestFailure as failure:
             tiered = [
                 key for key in topic.configs if key.startswith(STORE_SETTINGS) and key not in self._choices.configs
@@ -166,7 +167,7 @@ class TopicRestore:
                 del topic.configs[key]
             self._validate(client, topic)
 
-    def _creation(self, topic: _Topic) -> dict[str, Any]:
+    def _creation(self, topic: _Topic) -> NewTopic:
         configs = topic.configs | {MIRROR_SOURCE: topic.source}
         return {
             "topic_name": topic.name,
@@ -235,18 +236,19 @@ class TopicRestore:
         return progress.warnings
 
     def _create(self, client: HttpClient, topic: _Topic) -> None:
-        topic.topic_id = client.send("POST", f"{CLUSTER}/topics", self._creation(topic))["topic_id"]
+        topic.topic_id = client.api.create_topic(self._creation(topic))["topic_id"]
 
     def open(self) -> None:
         """Let clients write. A retention that the topic had from its cluster goes, if this cluster has the same."""
         for topic in self._topics:
             if not topic.is_open:
-                path = f"{topic_path(topic.name)}/configs"
                 inherited = topic.copy.retention.keys() - topic.copy.configs.keys() - self._choices.configs.keys()
                 needless = [
                     row["name"]
-                    for row in self._client.get_list(path)
+                    for row in self._client.api.list_topic_configs(topic.name)["data"]
                     if row["name"] in inherited and [one["value"] for one in row["synonyms"][:2]] == [row["value"]] * 2
                 ]
-                changes = [{"name": name, "operation": "DELETE"} for name in (MIRROR_SOURCE, *needless)]
-                self._client.send("POST", f"{path}:alter", {"data": changes}, repeatable=True, patient=True)
+                changes: list[AlteredConfig] = [
+                    {"name": name, "operation": "DELETE"} for name in (MIRROR_SOURCE, *needless)
+                ]
+                self._client.api.using(patient=True).update_topic_config_batch(topic.name, {"data": changes})

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
 from cli.client.bootstrap import Server
-from cli.client.cluster_partitions import Row, list_brokers
-from cli.client.http_client import CLUSTER, HttpClient, trusting_context
+from cli.client.cluster_partitions import list_brokers
+from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import ServerAccess
 from cli.cluster import read_version, state_text
 from cli.diagnosis.disks import space_finding
@@ -17,6 +17,7 @@ from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
 from cli.diagnosis.node_file import limit_finding
 from cli.terminal.failure import Failure
+from kraft_log.api_types import BrokerData
 
 NODE_ANSWER_S: Final = 5.0
 RESERVED_BYTES: Final = 64 * 2**20
@@ -36,12 +37,12 @@ class ClusterReport(NamedTuple):
 
 def read_cluster_report(client: HttpClient) -> ClusterReport:
     """Ask the cluster; raises Failure if it does not answer or the login may not see it."""
-    health = client.get(f"{CLUSTER}/health?limit=0")
+    health = client.api.get_health(limit=0)
     findings = [Finding.of_text("cluster", reason) for reason in health["reasons"]]
     version = read_version(client)
     if version is not None and version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
-    protocols = {one["name"]: one["security_protocol"] for one in client.get(CLUSTER)["listeners"]}
+    protocols = {one["name"]: one["security_protocol"] for one in client.api.get_cluster()["listeners"]}
     brokers = list_brokers(client)
     access, scheme = client.server.access, client.server.scheme
     context = trusting_context(access.authority_file, access.authority) if scheme == "https" else None
@@ -53,7 +54,7 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     return ClusterReport(findings, addresses)
 
 
-def _addresses(broker: Row, protocols: Mapping[str, str], context: ssl.SSLContext | None) -> Iterator[Address]:
+def _addresses(broker: BrokerData, protocols: Mapping[str, str], context: ssl.SSLContext | None) -> Iterator[Address]:
     node_id = broker["broker_id"]
     yield Address(node_id, HTTP, broker["http"]["host"], broker["http"]["port"], context)
     for name, at in broker["listeners"].items():
@@ -76,13 +77,13 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
             )
 
 
-def _node_findings(broker: Row, scheme: str, access: ServerAccess) -> Iterator[Finding]:
+def _node_findings(broker: BrokerData, scheme: str, access: ServerAccess) -> Iterator[Finding]:
     """What a node reports of its settings, space and limits. A node that does not answer is a finding elsewhere."""
     node_id, at = broker["broker_id"], broker["http"]
     client = HttpClient([Server(scheme, at["host"], at["port"], access)], timeout_s=NODE_ANSWER_S)
     try:
-        samples = _SAMPLE.findall(client.request("GET", "/metrics", retry=False).body.decode())
-        configs = {row["name"]: row["value"] for row in client.get_list(f"{CLUSTER}/brokers/{node_id}/configs")}
+        samples = _SAMPLE.findall(client.api.using(retry=False).get_metrics().decode())
+        configs = {row["name"]: row["value"] or "" for row in client.api.list_broker_configs(node_id)["data"]}
     except Failure:
         return
     finally:

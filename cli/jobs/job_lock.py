@@ -8,11 +8,13 @@ import threading
 import time
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Final
+from typing import Final, Literal
 
 from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.api_types import AcknowledgeRequest
 
+Verdict = Literal["accept", "release", "reject", "renew"]
 RETRIABLE: Final = 50003
 PAUSE_S: Final = 0.1
 ATTEMPT_S_MIN: Final = 1.0
@@ -26,21 +28,28 @@ class LockLostError(Exception):
 
 
 class JobLock:
-    def __init__(self, path: str, receipt: str, lock_s: float) -> None:
-        """`path`: that of `records:acknowledge`."""
+    def __init__(self, group_id: str, receipt: str, lock_s: float) -> None:
         self.renewal_s = lock_s / 3
-        self._path = path
+        self._group_id = group_id
         self._receipt = receipt
         self._lock_s = lock_s
         self._answered_s = time.monotonic()
 
-    def send(self, client: HttpClient, verdict: str, should_give_up: Callable[[], bool], **more: object) -> bool:
+    def send(
+        self,
+        client: HttpClient,
+        verdict: Verdict,
+        should_give_up: Callable[[], bool],
+        more: AcknowledgeRequest | None = None,
+    ) -> bool:
         """Send `accept`, `release`, `reject` or `renew` until it is stored; False if it was given up.
 
         Raises LockLostError.
         """
         client.timeout_s = min(max(self.renewal_s, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
-        while not self._attempt(client, {verdict: [self._receipt], **more}):
+        request: AcknowledgeRequest = more or {}
+        request[verdict] = [self._receipt]
+        while not self._attempt(client, request):
             if should_give_up():
                 return False
             time.sleep(PAUSE_S)
@@ -51,9 +60,11 @@ class JobLock:
         while not has_ended.wait(self.renewal_s):
             self.send(client, "renew", has_ended.is_set)
 
-    def _attempt(self, client: HttpClient, request: dict[str, object]) -> bool:
+    def _attempt(self, client: HttpClient, request: AcknowledgeRequest) -> bool:
         try:
-            failures = client.send("POST", self._path, request, repeatable=True, retry=False)["failures"]
+            failures = client.api.using(retry=False).acknowledge_share_group_records(self._group_id, request)[
+                "failures"
+            ]
         except Failure as failure:
             if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.BAD_REQUEST and "reason" in request:
                 del request["reason"]  # a node of release 0.2.0 knows none

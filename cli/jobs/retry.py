@@ -2,17 +2,18 @@
 
 import re
 import time
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from cli.client.completion import complete_groups
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, print_rows
+from kraft_log.api_types import ChosenLetter, DeadLetter, RetryRequest, RetryResponse
+from kraft_log.core.session import CALLS
 
 CHOSEN_MAX: Final = 1_000
 ANSWER_S: Final = 30.0
@@ -21,10 +22,8 @@ SPACE_WAIT_S: Final = 15.0
 """The command ends if workers have made space for no letter for so long."""
 _PLACE: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
 
-Row = dict[str, Any]
 
-
-def _name(letter: Mapping[str, Any]) -> str:
+def _name(letter: DeadLetter | ChosenLetter) -> str:
     return f"{letter['partition_id']}:{letter['offset']}" if letter["partition_id"] else str(letter["offset"])
 
 
@@ -58,31 +57,31 @@ def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) 
     invocation, chosen = current(), [_parse_place(text) for text in dict.fromkeys(letters)]
     if len(chosen) > CHOSEN_MAX:
         raise click.UsageError(f"Name up to {CHOSEN_MAX} letters at once.")
-    client, path = HttpClient.of(invocation), f"{CLUSTER}/share-groups/{segment(name)}/dead-letters"
+    client = HttpClient.of(invocation)
     if dry_run:
-        _list(invocation, client, path, chosen)
+        _list(invocation, client, name, chosen)
         return
     if discard and not chosen:
         invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be tried again after that.")
-    request: Row = {"discard": discard, "letters": chosen or None}
-    cleared_count, kept, last = _send_all(client, f"{path}:retry", request)
+    request: RetryRequest = {"discard": discard, "letters": chosen or None}
+    cleared_count, kept, last = _send_all(client, name, request)
     _print_letters(invocation, kept)
     done = f"{'Discarded' if discard else 'Trying again'}: {count(cleared_count, 'dead letter')}."
     invocation.notice(f"{done} Still waiting: {last['dead_count']}.")
     _check_rest(printable(name), kept, last, is_all=not chosen)
 
 
-def _parse_place(text: str) -> Row:
+def _parse_place(text: str) -> ChosenLetter:
     if (match := _PLACE.fullmatch(text)) is None:
         raise click.UsageError(f"{printable(text)}: expected a LETTER as --dry-run lists them, such as 17 or 2:17.")
     return {"offset": int(match[2]), "partition_id": int(match[1] or 0)}
 
 
-def _list(invocation: Invocation, client: HttpClient, path: str, chosen: list[Row]) -> None:
-    page = client.get(path)
+def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[ChosenLetter]) -> None:
+    page = client.api.list_share_group_dead_letters(group)
     letters = page["letters"]
     while page["cursor"] is not None:
-        page = client.get(f"{path}?cursor={page['cursor']}")
+        page = client.api.list_share_group_dead_letters(group, cursor=page["cursor"])
         letters += page["letters"]
     names = set(map(_name, chosen))
     letters = [letter for letter in letters if not names or _name(letter) in names]
@@ -90,11 +89,11 @@ def _list(invocation: Invocation, client: HttpClient, path: str, chosen: list[Ro
     invocation.notice("A dry run: nothing was changed." if letters else "No dead letter waits.")
 
 
-def _send_all(client: HttpClient, path: str, request: Row) -> tuple[int, list[Row], Row]:
+def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[int, list[DeadLetter], RetryResponse]:
     """Follow the cursor; returns the number of cleared letters, the kept ones, and the last answer."""
     cleared_count, kept, progress_s = 0, [], time.monotonic()
     while True:
-        answer = client.send("POST", path, request, repeatable=True, wait_s=ANSWER_S)
+        answer = client.ask(CALLS.retry_share_group_dead_letters(group, request)._replace(wait_s=ANSWER_S))
         cleared_count += answer["cleared_count"]
         kept += answer["kept"]
         if answer["cleared_count"] or not answer["waits_for_space"]:
@@ -106,13 +105,13 @@ def _send_all(client: HttpClient, path: str, request: Row) -> tuple[int, list[Ro
             time.sleep(SPACE_PAUSE_S)
 
 
-def _print_letters(invocation: Invocation, letters: list[Row]) -> None:
+def _print_letters(invocation: Invocation, letters: list[DeadLetter]) -> None:
     if letters or invocation.is_machine_readable:
         has_problems = any(letter["problem"] for letter in letters)
         print_rows(invocation, [*_COLUMNS, Column("KEPT-BECAUSE", "problem")] if has_problems else _COLUMNS, letters)
 
 
-def _check_rest(group: str, kept: list[Row], last: Row, *, is_all: bool) -> None:
+def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool) -> None:
     """Raise Failure unless every letter that was asked for is cleared."""
     if last["waits_for_space"]:
         problem = "a partition has as many unfinished jobs as share.partition.max.record.locks allows"

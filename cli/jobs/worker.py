@@ -11,17 +11,18 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from queue import Empty, SimpleQueue
-from typing import Any, Final
+from typing import Final
 
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.http_client import HttpClient
 from cli.jobs.commands import Command, Commands
-from cli.jobs.job_lock import SLOW_ANSWER_S, JobLock, LockLostError
+from cli.jobs.job_lock import SLOW_ANSWER_S, JobLock, LockLostError, Verdict
 from cli.records.record_format import ConsumedRecord, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.rendering import count
+from kraft_log.api_types import AcknowledgeRequest, AcquiredRecord, AcquiredRecords, AcquireRequest
 
 SLOTS_MAX: Final = 256
 REJECT_CODE: Final = 65
@@ -39,8 +40,6 @@ QUIET_S: Final = 5.0
 LAST_VERDICTS_S: Final = 30.0
 """How long a worker that stops tries to store a verdict."""
 
-Document = Mapping[str, Any]
-
 
 class Worker:
     def __init__(
@@ -56,7 +55,7 @@ class Worker:
         self._invocation = invocation
         self._client = client
         client.user_agent = f"kraft work (pid {os.getpid()} on {socket.gethostname()})"  # its name in the console
-        self._path = f"{CLUSTER}/share-groups/{segment(group_id)}"
+        self._group_id = group_id
         self._topics = topics
         self._slots = slots
         self._commands = Commands(arguments)
@@ -129,7 +128,7 @@ class Worker:
             records = [] if answer is None else answer["records"]
             for record in records:
                 self._running_count += 1
-                threading.Thread(target=self._work, args=(record, answer and answer["lock_ms"] / 1000)).start()
+                threading.Thread(target=self._work, args=(record, answer and (answer["lock_ms"] or 0) / 1000)).start()
             if answer is not None and not self._has_begun:
                 self._has_begun = True
                 self._advise()
@@ -143,7 +142,7 @@ class Worker:
     def _advise(self) -> None:
         """Name the settings of the group that will surprise the user."""
         try:
-            settings = self._client.request("GET", self._path, retry=False).document()["settings"]
+            settings = self._client.api.using(retry=False).get_share_group(self._group_id)["settings"]
         except Failure:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
         letters_topic = settings["errors.deadletterqueue.topic.name"]
@@ -170,8 +169,8 @@ class Worker:
             while True:
                 self._running_count -= self._events.get_nowait()
 
-    def _acquire(self, wait_ms: int) -> Document | None:
-        request = {
+    def _acquire(self, wait_ms: int) -> AcquiredRecords | None:
+        request: AcquireRequest = {
             "topics": self._topics,
             "max_records": self._slots - self._running_count,
             "timeout": wait_ms,
@@ -179,14 +178,12 @@ class Worker:
         }
         with self._patiently():
             self._client.timeout_s = SLOW_ANSWER_S
-            path = f"{self._path}/records:acquire"
-            answer: Document = self._client.send("POST", path, request, retry=False, wait_s=wait_ms / 1000)
-            return answer
+            return self._client.api.using(retry=False).acquire_share_group_records(self._group_id, request)
         return None
 
     def _is_drained(self) -> bool:
         with self._patiently():
-            partitions = self._client.get(self._path)["partitions"]
+            partitions = self._client.api.get_share_group(self._group_id)["partitions"]
             own = [one for one in partitions if one["topic_name"] in self._topics]
             return {*self._topics} == {one["topic_name"] for one in own} and all(one["lag"] == 0 for one in own)
         return False
@@ -210,21 +207,21 @@ class Worker:
                 self._has_reported_absence = True
                 self._invocation.notice(f"kraft: {failure.message}; still trying")
             self._client.next_server()
-            time.sleep(getattr(failure, "document", {}).get("retry_after_s") or PAUSE_S)
+            time.sleep(getattr(failure, "retry_after_s", None) or PAUSE_S)
         else:
             self._away_since_s, self._has_reported_absence = None, False
             self._servers = list(self._client.servers)
 
     # ---- the thread of a job
 
-    def _work(self, document: Document, lock_s: float) -> None:
+    def _work(self, document: AcquiredRecord, lock_s: float) -> None:
         topic, partition, delivery_count = document["topic_name"], document["partition_id"], document["delivery_count"]
         name = f"{topic}-{partition} offset {document['offset']}, delivery {delivery_count}"
-        lock = JobLock(f"{self._path}/records:acknowledge", document["receipt"], lock_s)
+        lock = JobLock(self._group_id, document["receipt"], lock_s)
         try:
             with self._spare_client() as client:
                 if lock.send(client, "renew", self._is_overdue):
-                    record = parse_records(topic, partition, [dict(document)]).record(0)
+                    record = parse_records(topic, partition, [document]).record(0)
                     self._report(name, self._run(client, lock, record, delivery_count), document)
         except LockLostError as lost:
             self._invocation.notice(f"kraft: {name}: {lost}")
@@ -239,7 +236,7 @@ class Worker:
         try:
             command = self._commands.start(record, delivery_count)
         except OSError:
-            lock.send(client, "release", lambda: True, delay_ms=0)
+            lock.send(client, "release", lambda: True, {"delay_ms": 0})
             raise
         if command is None:
             return self._send_verdict(client, lock, -signal.SIGKILL.value, "")
@@ -266,10 +263,12 @@ class Worker:
 
     def _send_verdict(self, client: HttpClient, lock: JobLock, code: int, last_line: str) -> int:
         """Store the verdict that the exit code means, and return the code. Raises LockLostError."""
-        verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
+        verdict: Verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
         ended_s = time.monotonic()
-        more = {"reason": f"{_exit_text(code)}: {last_line}" if last_line else _exit_text(code)} if code else {}
-        if not lock.send(client, verdict, lambda: self._is_overdue(ended_s), **more):
+        more: AcknowledgeRequest = (
+            {"reason": f"{_exit_text(code)}: {last_line}" if last_line else _exit_text(code)} if code else {}
+        )
+        if not lock.send(client, verdict, lambda: self._is_overdue(ended_s), more):
             raise LockLostError(f"the cluster has not confirmed the {verdict}")
         return code
 
@@ -295,7 +294,7 @@ class Worker:
             return False
         return len(self._signals) > 1 or time.monotonic() - max(since_s, self._stopped_s) > LAST_VERDICTS_S
 
-    def _report(self, name: str, code: int, document: Document) -> None:
+    def _report(self, name: str, code: int, document: AcquiredRecord) -> None:
         if code:
             how = _exit_text(code)
             is_given_up = code == REJECT_CODE or document["is_last_delivery"]

@@ -4,19 +4,20 @@ import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, product
-from typing import Any, Final, NamedTuple
-from urllib.parse import urlencode
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import click
 
 from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS
 from cli.client.bootstrap import servers
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, command_config
 from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
 
-ACLS: Final = f"{CLUSTER}/acls"
+if TYPE_CHECKING:
+    from kraft_log.api_types import NewAcl
+
 ALL: Final = "ALL"
 ANY_HOST: Final = "*"
 _RESOURCE_OPTIONS: Final = (
@@ -208,8 +209,9 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
                 click.echo(f"Acl (pattern={pattern}, entry={entry}) already exists.")
         if new := [entry for entry in entries if entry not in existing]:
             click.echo(f"Adding ACLs for resource `{pattern}`: \n {_lines(new)}\n")
-            data = [pattern._asdict() | entry._asdict() for entry in new]
-            client.send("POST", f"{ACLS}:batch", {"data": data}, repeatable=True)
+            client.api.batch_create_acls(
+                {"data": [cast("NewAcl", pattern._asdict() | entry._asdict()) for entry in new]}
+            )
     notice_control(Invocation(), client)
 
 
@@ -224,7 +226,7 @@ def _remove(client: HttpClient, wanted: Wanted, *, force: bool) -> None:
             if sys.stdin.readline().strip().lower() != "y":
                 continue
         for fields in [entry._asdict() for entry in entries] or [{"operation": "ANY", "permission": "ANY"}]:
-            client.request("DELETE", f"{ACLS}?{urlencode(pattern._asdict() | fields)}", repeatable=True)
+            client.api.delete_acls(**pattern._asdict(), **fields)
 
 
 def _list(client: HttpClient, patterns: Sequence[Pattern], principals: Sequence[str]) -> None:
@@ -237,9 +239,9 @@ def _list(client: HttpClient, patterns: Sequence[Pattern], principals: Sequence[
 
 
 def _find(client: HttpClient, pattern: Pattern | None) -> Iterator[tuple[Pattern, Entry]]:
-    query = "" if pattern is None else f"?{urlencode(pattern._asdict())}"
-    for one in client.get_list(ACLS + query):
-        yield Pattern(*(one[name] for name in Pattern._fields)), Entry(*(one[name] for name in Entry._fields))
+    for acl in client.api.list_acls(**({} if pattern is None else pattern._asdict()))["data"]:
+        entry = Entry(acl["principal"], acl["host"], acl["operation"], acl["permission"])
+        yield Pattern(acl["resource_type"], acl["resource_name"], acl["pattern_type"]), entry
 
 
 def _print(found: Iterable[tuple[Pattern, Entry]]) -> None:

@@ -2,15 +2,19 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 import click
 
-from cli.client.http_client import CLUSTER, HttpClient, segment
+from cli.client.configs import alter_configs, list_configs
+from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
 from cli.terminal.invocation import CONTEXT_SETTINGS
 from cli.terminal.plain_text import printable
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import AlteredConfig, NewPassword, QuotaEntityData
 
 QUOTA_FIELDS: Final = {"users": "user", "clients": "client_id", "ips": "ip"}
 NOUNS: Final = {"user": "user-principal", "client_id": "client-id", "ip": "ip"}
@@ -18,9 +22,9 @@ _NAMING: Final = {"--topic": "topics", "--group": "groups", "--user": "users", "
 _DEFAULTS: Final = {"--user-defaults": "users", "--client-defaults": "clients", "--ip-defaults": "ips"}
 _CHANGE: Final = re.compile(r"\s*([^=,\s]+)\s*=\s*(\[.*?\]|[^,]*?)\s*(?:,|\Z)", re.DOTALL)
 EVERY: Final = ""
-_LISTS: Final = {"topics": ("topics", "topic_name"), "groups": ("consumer-groups", "consumer_group_id")}
-"""The types with settings of their own: the list of each, and the field with the name."""
 
+Kind = Literal["topic", "group"]
+_KINDS: Final[Mapping[str, Kind]] = {"topics": "topic", "groups": "group"}
 Entities = dict[str, str | None]
 """Names by type: None is the default entity, `EVERY` stands for a type without a name."""
 
@@ -58,13 +62,13 @@ def kafka_configs(
     if changes and EVERY in entities.values():
         raise click.UsageError("--alter needs --entity-name or --entity-default for each --entity-type.")
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
-        kind = next(iter(entities.keys() & _LISTS), None)
+        kind = next(iter(entities.keys() & _KINDS), None)
         if kind is None:
             _alter_clients(client, entities, changes) if changes else _describe_clients(client, entities)
         elif changes:
-            _alter_own(client, kind, entities[kind] or EVERY, changes)
+            _alter_own(client, _KINDS[kind], entities[kind] or EVERY, changes)
         else:
-            _describe_own(client, kind, entities[kind] or EVERY, with_defaults=with_defaults)
+            _describe_own(client, _KINDS[kind], entities[kind] or EVERY, with_defaults=with_defaults)
     if changes:
         named = ", ".join(f"{kind[:-1]} {name or '(default)'}" for kind, name in entities.items())
         click.echo(f"Completed updating config for {named}.")
@@ -124,21 +128,26 @@ def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | No
 # -- topics and groups -------------------------------------------------------------------------------------------------
 
 
-def _alter_own(client: HttpClient, kind: str, name: str, changes: Mapping[str, str | None]) -> None:
-    data = [
+def _alter_own(client: HttpClient, kind: Kind, name: str, changes: Mapping[str, str | None]) -> None:
+    data: list[AlteredConfig] = [
         {"name": key, "operation": "DELETE"}
         if value is None
         else {"name": key, "operation": "SET", "value": value.removeprefix("[").removesuffix("]")}
         for key, value in changes.items()
     ]
-    client.send("POST", f"{CLUSTER}/{kind}/{segment(name)}/configs:alter", {"data": data}, repeatable=True)
+    alter_configs(client, kind, name, data)
 
 
-def _describe_own(client: HttpClient, kind: str, only: str, *, with_defaults: bool) -> None:
-    path, field = _LISTS[kind]
-    for name in [only] if only else sorted(one[field] for one in client.get_list(f"{CLUSTER}/{path}")):
-        found = client.get_list(f"{CLUSTER}/{kind}/{segment(name)}/configs")
-        click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for {kind[:-1]} {printable(name)} are:")
+def _describe_own(client: HttpClient, kind: Kind, only: str, *, with_defaults: bool) -> None:
+    if only:
+        names = [only]
+    elif kind == "topic":
+        names = [topic["topic_name"] for topic in client.api.list_topics()["data"]]
+    else:
+        names = [group["consumer_group_id"] for group in client.api.list_consumer_groups()["data"]]
+    for name in sorted(names):
+        found = list_configs(client, kind, name)
+        click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for {kind} {printable(name)} are:")
         for one in found:
             if with_defaults or not one["is_default"]:
                 synonyms = ", ".join(f"{s['source']}:{s['name']}={s['value']}" for s in one.get("synonyms", ()))
@@ -152,8 +161,7 @@ def _alter_clients(client: HttpClient, entities: Entities, changes: Mapping[str,
     if changes.keys().isdisjoint(MECHANISMS):
         entity = {QUOTA_FIELDS[kind]: name for kind, name in entities.items()}
         limits = {key: None if value is None else _number(key, value) for key, value in changes.items()}
-        document = {"data": [{"entity": entity, "limits": limits}]}
-        client.send("POST", f"{CLUSTER}/quotas:alter", document, repeatable=True)
+        client.api.update_quotas({"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]})
     elif len(entities) == 1 and (user := entities.get("users")) and changes.keys() <= set(MECHANISMS):
         _alter_credentials(client, user, changes)
     else:
@@ -168,7 +176,6 @@ def _number(key: str, text: str) -> float:
 
 def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str | None]) -> None:
     """Add before deleting, so that a user who changes the mechanism exists all the time."""
-    path = f"{CLUSTER}/users/{segment(user)}"
     added = [
         parse_scram("--add-config", f"{key}={value}", known=("password", "iterations"))
         for key, value in changes.items()
@@ -177,16 +184,20 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
     if not all("password" in one.parts for one in added):
         raise click.UsageError("--add-config: a credential needs a password: 'SCRAM-SHA-512=[password=secret]'.")
     for one in added:
-        document = {"password": one.parts["password"], "mechanism": one.mechanism.value, "iterations": one.iterations}
-        client.send("PUT", f"{path}/password", document, repeatable=True)
+        document: NewPassword = {
+            "password": one.parts["password"],
+            "mechanism": one.mechanism.value,
+            "iterations": one.iterations,
+        }
+        client.api.update_user_password(user, document)
     for mechanism in [key for key, value in changes.items() if value is None]:
-        client.send("DELETE", f"{path}?mechanism={mechanism}", None)
+        client.api.delete_user(user, mechanism=cast("Literal['SCRAM-SHA-256', 'SCRAM-SHA-512']", mechanism))
 
 
 def _describe_clients(client: HttpClient, entities: Entities) -> None:
     wanted = {QUOTA_FIELDS[kind]: name for kind, name in entities.items()}
-    for quota in client.get_list(f"{CLUSTER}/quotas"):
-        entity: dict[str, Any] = quota["entity"]
+    for quota in client.api.list_quotas()["data"]:
+        entity = {**quota["entity"]}
         if entity.keys() == wanted.keys() and all(wanted[key] in (EVERY, entity[key]) for key in entity):
             whom = ", ".join(
                 f"the default {NOUNS[key]}" if name is None else f"{NOUNS[key]} '{name}'"
@@ -195,7 +206,7 @@ def _describe_clients(client: HttpClient, entities: Entities) -> None:
             limits = ", ".join(f"{key}={float(value)}" for key, value in quota["limits"].items())
             click.echo(f"Quota configs for {whom} are {limits}")
     if wanted.keys() == {"user"}:
-        for user in client.get_list(f"{CLUSTER}/users"):
+        for user in client.api.list_users()["data"]:
             if wanted["user"] in (EVERY, user["user_name"]):
                 listed = ", ".join(f"{key}=iterations={user['iterations'][key]}" for key in user["mechanisms"])
                 click.echo(f"SCRAM credential configs for user-principal '{user['user_name']}' are {listed}")

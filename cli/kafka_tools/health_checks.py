@@ -8,11 +8,11 @@ import re
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from cli.client.http_client import CLUSTER, trusting_context
+from cli.client.http_client import trusting_context
 from cli.client.login import ServerAccess, chosen_access
 from cli.kafka_tools.bootstrap import kafka_address, send_request
 from cli.kafka_tools.options import (
@@ -28,6 +28,9 @@ from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
 from wire.messages.metadata import MetadataRequest
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import BrokerData, EndpointData
 
 TIMEOUT_S: Final = 10.0
 METADATA_VERSION: Final = 2
@@ -86,7 +89,7 @@ def kafka_metadata_quorum(
         bootstrap_server = re.sub(r":[0-9]+\s*(?=,|$)", "", bootstrap_controller) or "localhost"
     chosen = chosen_servers(bootstrap_server, zookeeper)
     with client_of(chosen) as client:
-        if client.get(f"{CLUSTER}/quorum")["leader_id"] is None:
+        if client.api.get_quorum()["leader_id"] is None:
             raise Failure("the metadata quorum has no leader: start a majority of its voters", ExitCode.UNAVAILABLE)
     return [*bootstrap_arguments(chosen), "quorum", "status"]
 
@@ -112,12 +115,12 @@ def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, 
 def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
     """The brokers have the addresses of the listener whose port was named, else of their first."""
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
-        found = [one for one in client.get_list(f"{CLUSTER}/brokers") if not one["is_fenced"]]
+        found = [one for one in client.api.list_brokers()["data"] if not one["is_fenced"]]
     if not found:
         raise Failure("no broker is in service yet", ExitCode.UNAVAILABLE)
     ports = set(map(int, re.findall(r":([0-9]+)\s*(?=,|$)", bootstrap_server or "")))
     name = next((name for one in found for name, at in one["listeners"].items() if at["port"] in ports), None)
-    addresses = [(one, one["listeners"].get(name, one)) for one in found]
+    addresses: list[tuple[BrokerData, EndpointData]] = [(one, one["listeners"].get(name or "") or one) for one in found]
     return found[0]["cluster_id"], [
         Broker(one["broker_id"], at["host"], at["port"], one["rack"]) for one, at in addresses
     ]

@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from cli.client.bootstrap import Server, readable_cluster, servers, with_access
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.client.login import chosen_access
 from cli.kafka_tools.bootstrap import http_servers
 from cli.terminal.invocation import Invocation
@@ -91,7 +91,7 @@ def matching_topics(chosen: Sequence[Server] | None, pattern_text: str, *, exclu
     except re.error as error:
         raise click.UsageError(f"{pattern_text}: not a regular expression: {error}") from None
     with client_of(chosen) as client:
-        found = client.get_list(f"{CLUSTER}/topics")
+        found = client.api.list_topics()["data"]
     names = (str(entry["topic_name"]) for entry in found if not (exclude_internal and entry.get("is_internal")))
     return sorted(name for name in names if pattern.fullmatch(name))
 

@@ -28,7 +28,7 @@ from cli.client.bootstrap import Server
 from cli.client.client_properties import read_client_properties
 from cli.client.http_client import HttpClient
 from cli.client.login import ServerAccess, chosen_access
-from cli.client.voters import QUORUM, can_change_voters, keep_voters, voter_ids
+from cli.client.voters import can_change_voters, keep_voters, voter_ids
 from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, SecureAccess, display_path, require_empty
 from cli.local.formation import (
     as_written,
@@ -132,7 +132,7 @@ def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -
         with closing(HttpClient(found, timeout_s=timeout_s)) as client:
             if wanted is not None:
                 keep_voters(client, wanted)
-            return voter_ids(client.get(QUORUM)) if can_change_voters(client) else None
+            return voter_ids(client.api.get_quorum()) if can_change_voters(client) else None
     except Failure as failure:
         if wanted is None:
             return None
@@ -289,7 +289,7 @@ def has_ready_node(servers: Iterable[Server]) -> bool:
     for server in servers:
         client = HttpClient([server], timeout_s=ANSWER_S)
         try:
-            client.request("GET", "/readyz", retry=False)
+            client.api.using(retry=False).get_readiness()
         except Failure:
             continue
         finally:

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from broker.configuration.meta_properties import META_PROPERTIES, MetaProperties, write_meta_properties
 from cli.client.bootstrap import local_servers
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.client.login import ServerAccess
 from cli.client.voters import can_change_voters, keep_voters, wait_for_voters
 from cli.local.data_directory import LocalCluster, LocalNode, delete_node, display_path, write_cluster
@@ -104,7 +104,7 @@ def _ports(node: LocalNode) -> tuple[int, int, int]:
 def _broker_ids(cluster: LocalCluster, chosen: ServerAccess, timeout_s: float) -> list[int]:
     client = HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)
     try:
-        return [broker["broker_id"] for broker in client.get_list(f"{CLUSTER}/brokers")]
+        return [broker["broker_id"] for broker in client.api.list_brokers()["data"]]
     finally:
         client.close()
 

@@ -11,7 +11,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from broker.configuration.config import STORE_URL, ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file, read_text, with_lines
@@ -19,12 +19,13 @@ from broker.configuration.config_values import format_endpoint, is_loopback, vot
 from broker.configuration.meta_properties import read_meta_properties
 from cli.client.bootstrap import Server, servers
 from cli.client.cluster_partitions import in_service, list_brokers
-from cli.client.http_client import CLUSTER, DEFAULT_TIMEOUT_S, HttpClient, RequestFailure, segment
+from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient, RequestFailure
 from cli.client.voters import can_change_voters
 from cli.local.formation import voter_count
 from cli.local.ports import usual_ports
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
+from kraft_log.api_types import BrokerConfigData, TopicConfigData
 
 VOTERS: Final = "controller.quorum.voters"
 SHARED: Final = ("min.insync.replicas", "unclean.leader.election.enable")
@@ -96,8 +97,8 @@ def describe_cluster(servers: Sequence[Server]) -> JoinedCluster:
     """Ask the cluster what a new node must know; raises Failure if its voters are unreachable from here."""
     client = HttpClient(servers, timeout_s=DEFAULT_TIMEOUT_S)
     try:
-        (found,) = client.get_list("/v3/clusters")
-        quorum = client.get(f"{CLUSTER}/quorum")
+        (found,) = client.api.list_clusters()["data"]
+        quorum = client.api.get_quorum()
         configs = _configs_of(client, quorum["node_id"])
         can_change = can_change_voters(client)
         brokers = {broker["broker_id"]: in_service(broker) for broker in list_brokers(client)}
@@ -125,9 +126,9 @@ def _of_all_nodes(stated: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in stated.items() if name in OF_CONTROLLERS or name in of_store}
 
 
-def _configs_of(client: HttpClient, broker_id: int) -> list[Any]:
+def _configs_of(client: HttpClient, broker_id: int) -> list[BrokerConfigData]:
     try:
-        return client.get_list(f"{CLUSTER}/brokers/{broker_id}/configs")
+        return client.api.list_broker_configs(broker_id)["data"]
     except RequestFailure as failure:
         if failure.exit_code is ExitCode.NOT_FOUND:  # the first release
             return []
@@ -136,14 +137,14 @@ def _configs_of(client: HttpClient, broker_id: int) -> list[Any]:
 
 def _shared(client: HttpClient) -> dict[str, str] | None:
     """The nodes' values of `SHARED`, which the settings of any topic include."""
-    topics = client.get_list(f"{CLUSTER}/topics")
+    topics = client.api.list_topics()["data"]
     if not topics:
         return None
-    path = f"{CLUSTER}/topics/{segment(topics[0]['topic_name'])}/configs"
-    return {name: value for name, value in _stated(client.get_list(path)).items() if name in SHARED}
+    configs = client.api.list_topic_configs(topics[0]["topic_name"])["data"]
+    return {name: value for name, value in _stated(configs).items() if name in SHARED}
 
 
-def _stated(configs: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+def _stated(configs: Sequence[BrokerConfigData | TopicConfigData]) -> dict[str, str]:
     """The values that a node's file gives to these settings."""
     return {
         config["name"]: one["value"]

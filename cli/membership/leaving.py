@@ -11,7 +11,7 @@ from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.login import chosen_access
-from cli.client.voters import QUORUM, can_change_voters, release_votes, voter_ids
+from cli.client.voters import can_change_voters, release_votes, voter_ids
 from cli.local import node_process
 from cli.local.data_directory import LocalCluster, LocalNode, delete_node, exclusive, require_cluster, write_cluster
 from cli.local.formation import with_contacts
@@ -36,7 +36,7 @@ def remove_nodes(
     client = HttpClient(servers, timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
     try:
         ids = [node.node_id for node in nodes]
-        quorum = client.get(QUORUM)
+        quorum = client.api.get_quorum()
         voting = sorted(set(ids).intersection(voter_ids(quorum)))
         if not (can_change := can_change_voters(client)) and voting:
             reason = f"{nodes_text(voting)} in the metadata quorum, whose voters can change after kraft cluster upgrade"

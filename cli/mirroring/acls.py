@@ -3,13 +3,13 @@
 from typing import Final
 
 from broker.steps import runs
-from cli.client.http_client import CLUSTER
 from cli.copying.state_restore import ENTRIES_AT_ONCE, acl_document
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import Failure
 from cli.terminal.rendering import count
+from kraft_log.core.session import CALLS
 from metadata.access.acl_filter import ANY, acl_of_codes
 from metadata.access.acls import ANY_NAME, Acl, Permission
 from wire.errors import ErrorCode, RefusedError
@@ -31,7 +31,7 @@ class AclCopier:
         acls, refused = await self._read()
         new = sorted(acls - self._copied, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
         for some in runs(new, ENTRIES_AT_ONCE):  # those that deny come first, so no moment allows too much
-            await self._target.send("POST", f"{CLUSTER}/acls:batch", {"data": [acl_document(acl) for acl in some]})
+            await self._target.change(CALLS.batch_create_acls({"data": [acl_document(acl) for acl in some]}))
         if new:
             await self._advise(acls, new)
         self._copied = acls
@@ -56,10 +56,10 @@ class AclCopier:
         return acls, refused
 
     async def _advise(self, acls: set[Acl], new: list[Acl]) -> None:
-        users = {row["user_name"] for row in await self._target.get_list(f"{CLUSTER}/users")}
+        users = {row["user_name"] for row in (await self._target.read(CALLS.list_users()))["data"]}
         principals = {acl.entry.principal for acl in new} - {acl.entry.principal for acl in self._copied}
         names = {one.removeprefix("User:") for one in principals if one.startswith("User:")} - users - {ANY_NAME}
-        control = (await self._target.call(lambda client: client.get(f"{CLUSTER}/access-control")))["control"]
+        control = (await self._target.read(CALLS.get_access_control()))["control"]
         advice = "" if control == "on" else " They apply after `kraft acl enforce on`."
         self._troubles.notice_once(f"This cluster has the source's {count(len(acls), 'ACL')}.{advice}")
         if names:

@@ -7,11 +7,11 @@ import contextlib
 from typing import Final
 
 from cli.client.cluster_partitions import in_service, list_brokers
-from cli.client.http_client import CLUSTER
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import Failure
+from kraft_log.core.session import CALLS
 from metadata.broker_settings import PRESETS_FOR_ALL
 from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -57,6 +57,6 @@ async def _read_source(source: Source) -> dict[str, str]:
 async def _read_here(target: Target) -> dict[str, str]:
     with contextlib.suppress(Failure):
         for broker in filter(in_service, await target.call(list_brokers)):
-            rows = await target.get_list(f"{CLUSTER}/brokers/{broker['broker_id']}/configs")
-            return {row["name"]: row["value"] for row in rows if row["name"] in DEFAULTS}
+            rows = (await target.read(CALLS.list_broker_configs(broker["broker_id"])))["data"]
+            return {row["name"]: str(row["value"]) for row in rows if row["name"] in DEFAULTS}
     return {}

@@ -7,22 +7,25 @@ replaced, because an operator may have chosen it, unless it is the one that this
 
 import time
 from collections.abc import Callable, Collection
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
-from cli.client.http_client import CLUSTER, segment
-from cli.copying.group_requests import CONFIGS, fits_into_path, group_text
+from cli.copying.group_requests import configs_call, fits_into_path, group_text
 from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.session import CALLS
 from metadata.group_configs import GROUP_CONFIGS, SHARE_START
 from metadata.topic_configs import ConfigSource
 from wire.errors import ErrorCode
 from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult
 from wire.messages.list_config_resources import ListConfigResourcesRequest
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import AlteredConfig
 
 GROUPS_AT_ONCE: Final = 100
 ROUND_S: Final = 4.0
@@ -33,7 +36,7 @@ _OF_THE_GROUP: Final = frozenset({ConfigSource.GROUP, ConfigSource.PRESET})
 
 
 class _ValueHere(NamedTuple):
-    value: str
+    value: str | None
     source: str
 
 
@@ -94,8 +97,8 @@ class GroupSettingsFollower:
             self._troubles.warn_once(f"the setting {key} of group {group_text(group_id)} is not copied")
         if wanted.values != self._followed.get(group_id, {}):
             if changes := self._changes(group_id, wanted, await self._read_here(group_id)):
-                rows = [{"name": key, "value": value} for key, value in changes.items()]
-                await self._target.send("POST", *CONFIGS.request(group_id, {"data": rows}))
+                rows: list[AlteredConfig] = [{"name": key, "value": value} for key, value in changes.items()]
+                await self._target.change(configs_call(group_id, rows))
             self._followed[group_id] = wanted.values
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
@@ -114,5 +117,5 @@ class GroupSettingsFollower:
     async def _read_here(self, group_id: str) -> dict[str, _ValueHere]:
         if not fits_into_path(group_id):
             return {}
-        rows = await self._target.get_list(f"{CLUSTER}/groups/{segment(group_id)}/configs")
+        rows = (await self._target.read(CALLS.list_group_configs(group_id)))["data"]
         return {row["name"]: _ValueHere(row["value"], row["source"]) for row in rows}

@@ -8,12 +8,17 @@ different is named. M3: an offset has no leader epoch; with the source's, a Java
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from broker.steps import runs
-from cli.client.cluster_partitions import Row, key_of
-from cli.client.http_client import CLUSTER, RequestFailure
-from cli.copying.group_requests import COMMIT, QUEUE_RESTORE, group_text, offsets_at_once
+from cli.client.cluster_partitions import key_of
+from cli.client.http_client import RequestFailure
+from cli.copying.group_requests import (
+    commit_call,
+    group_text,
+    offsets_at_once,
+    queue_restore_call,
+)
 from cli.mirroring.feed import PartitionFeed
 from cli.mirroring.group_settings import GroupSettingsFollower
 from cli.mirroring.offset_differences import Difference, Key, OffsetDifferences
@@ -21,6 +26,9 @@ from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy, OffsetToCommit, RestoredPartition
+from kraft_log.core.calls import Call
+from kraft_log.core.session import CALLS
 from metadata.group_configs import SHARE_START
 from metadata.image import SAFEGUARDS_METADATA_VERSION
 from wire.messages import ApiKey
@@ -280,7 +288,7 @@ class GroupCopier:
         return {}
 
     async def _commit(self, group: SourceGroup, offsets: Mapping[Key, SourceOffset]) -> None:
-        group_id, kept = group.group_id, dict[Key, Row]()
+        group_id, kept = group.group_id, dict[Key, KeptOffset]()
         sent: dict[Key, int] = {}
         try:
             for some in runs(offsets.items(), offsets_at_once(group_id)):
@@ -298,7 +306,7 @@ class GroupCopier:
         self._sent.setdefault(group_id, {}).update(sent | dict.fromkeys(guesses, GUESSED))
         self._name_differences(group, kept, guesses)
 
-    async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, Row]:
+    async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, KeptOffset]:
         """Returns the offsets that the group keeps instead."""
         if not self._marks_own_offsets:
             self._troubles.warn_once(
@@ -306,17 +314,23 @@ class GroupCopier:
                 "here is moved forward again, and no difference is named: upgrade all nodes, then run "
                 "`kraft cluster upgrade`"
             )
-            await self._target.send("POST", *_only_forward_request(group, offsets))
+            await self._target.change(_only_forward_call(group, offsets))
             return {}
-        rows = [
-            {"topic_name": key[0], "partition_id": key[1], **copy._asdict(), "is_guess": key not in group.offsets}
+        rows: list[OffsetCopy] = [
+            {
+                "topic_name": key[0],
+                "partition_id": key[1],
+                "offset": copy.offset,
+                "metadata": copy.metadata,
+                "is_guess": key not in group.offsets,
+            }
             for key, copy in offsets
         ]
-        document = {"group_id": group.group_id, "is_share": group.is_share, "offsets": rows}
-        answer = await self._target.send("POST", f"{CLUSTER}/group-offsets:copy", document)
+        document: GroupOffsetsCopy = {"group_id": group.group_id, "is_share": group.is_share, "offsets": rows}
+        answer = await self._target.change(CALLS.copy_group_offsets(document))
         return {key_of(row): row for row in answer["kept"]}
 
-    def _name_differences(self, group: SourceGroup, kept: Mapping[Key, Row], guesses: Mapping[Key, int]) -> None:
+    def _name_differences(self, group: SourceGroup, kept: Mapping[Key, KeptOffset], guesses: Mapping[Key, int]) -> None:
         for are_own in (True, False):
             differences = [
                 Difference(key, row["offset"], group.offsets[key].offset)
@@ -326,8 +340,8 @@ class GroupCopier:
             self._differences.note(group.group_id, differences, are_own=are_own)
         skipping = []
         for key, guess in guesses.items():
-            row, feed = kept.get(key, {"offset": guess, "is_own": False}), self._feeds.get(key)
-            if not row["is_own"] and feed and feed.mirror and row["offset"] > feed.mirror.start_offset:
+            offset, is_own = (kept[key]["offset"], kept[key]["is_own"]) if key in kept else (guess, False)
+            if not is_own and (feed := self._feeds.get(key)) and feed.mirror and offset > feed.mirror.start_offset:
                 skipping.append(key)
         self._differences.name_unstarted(group.group_id, skipping, "at the end that the mirror first saw")
 
@@ -348,12 +362,15 @@ def _is_share(group: ListedGroup) -> bool:
     return group.group_type.lower() == "share"
 
 
-def _only_forward_request(
-    group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]
-) -> tuple[str, Mapping[str, Any]]:
+def _only_forward_call(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> Call[object]:
     """The path and the body for a cluster before metadata version 5."""
     if group.is_share:
-        rows = [{"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets]
-        return QUEUE_RESTORE.request(group.group_id, {"partitions": rows, "only_forward": True})
-    rows = [{"topic_name": key[0], "partition_id": key[1], **one._asdict()} for key, one in offsets]
-    return COMMIT.request(group.group_id, {"offsets": rows, "only_forward": True})
+        partitions: list[RestoredPartition] = [
+            {"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets
+        ]
+        return queue_restore_call(group.group_id, {"partitions": partitions, "only_forward": True})
+    rows: list[OffsetToCommit] = [
+        {"topic_name": key[0], "partition_id": key[1], "offset": copy.offset, "metadata": copy.metadata}
+        for key, copy in offsets
+    ]
+    return commit_call(group.group_id, {"offsets": rows, "only_forward": True})

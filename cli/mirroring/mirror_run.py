@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from cli.client.cluster_partitions import Row
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import names_text, time_text
 from cli.mirroring.acls import AclCopier
@@ -27,6 +26,7 @@ from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft.background.backoff import wait_for_event
 from kraft.background.tasks import Tasks
+from kraft_log.api_types import PartitionData
 from wire.identifiers import NO_LEADER
 
 TOPICS_S: Final = 4.0
@@ -72,7 +72,7 @@ class MirrorRun:
         self._progress = progress
         self._choices = choices
         self._totals = Totals()
-        self._lost: list[Row] = []
+        self._lost: list[dict[str, object]] = []
         self._context = FetchContext(
             source=source,
             troubles=troubles,
@@ -230,7 +230,7 @@ class MirrorRun:
 
     # ---- feeds and their fetchers
 
-    def start_feed(self, topic: MirroredTopic, row: Row) -> None:
+    def start_feed(self, topic: MirroredTopic, row: PartitionData) -> None:
         there, index = topic.source, row["partition_id"]
         destination = TargetPartition(self.target, there.name, topic.topic_id, index, row["leader_id"])
         feed = PartitionFeed(

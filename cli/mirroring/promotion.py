@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from broker.errors import ExpectedOffsetError
-from cli.client.cluster_partitions import Row, list_partitions, topic_path
+from cli.client.cluster_partitions import list_partitions
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import lines_text, names_text
 from cli.copying.group_requests import group_text
@@ -24,6 +24,7 @@ from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.mirroring.source import LedPartition, Source
 from cli.mirroring.target import Target, TargetPartition
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.api_types import AlteredConfigs, TopicData
 from metadata.topic_configs import MIRROR_SOURCE
 from wire.messages.list_offsets import LATEST_TIMESTAMP
 
@@ -41,11 +42,11 @@ class _Ends(NamedTuple):
     high_watermark: int
 
 
-async def find_topics(target: Target, names: Sequence[str]) -> dict[str, Row]:
+async def find_topics(target: Target, names: Sequence[str]) -> dict[str, TopicData]:
     """The topics here; raises Failure if one is missing or is being restored."""
 
-    def read(client: HttpClient) -> dict[str, Row]:
-        return {name: client.get(topic_path(name)) for name in names}
+    def read(client: HttpClient) -> dict[str, TopicData]:
+        return {name: client.api.get_topic(name) for name in names}
 
     rows = await target.call(read)
     for name, row in rows.items():
@@ -56,7 +57,7 @@ async def find_topics(target: Target, names: Sequence[str]) -> dict[str, Row]:
 
 
 async def catch_up(
-    run: MirrorRun, rows: Mapping[str, Row], *, timeout_s: float, group_pattern: re.Pattern[str] | None
+    run: MirrorRun, rows: Mapping[str, TopicData], *, timeout_s: float, group_pattern: re.Pattern[str] | None
 ) -> None:
     """Return when these topics are complete, with their groups' offsets; raises Failure.
 
@@ -100,7 +101,7 @@ def _advice_on_groups(group_ids: Sequence[str], given: re.Pattern[str] | None) -
     return f"; to leave out the groups that can't be copied, give {option}"
 
 
-def _check_sources(run: MirrorRun, rows: Mapping[str, Row]) -> None:
+def _check_sources(run: MirrorRun, rows: Mapping[str, TopicData]) -> None:
     for name, row in rows.items():
         there, mirror_source = run.source.topics.get(name), row.get("mirror_source")
         if mirror_source is None or (there is not None and mirror_source == run.topics.mirror_source_of(there)):
@@ -177,18 +178,17 @@ async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]
     return dict(sorted(found.items()))
 
 
-async def open_topic(target: Target, row: Row) -> None:
+async def open_topic(target: Target, row: TopicData) -> None:
     """Delete `mirror.source`, and wait until the leaders know it: producers do not repeat a refused write."""
     name = row["topic_name"]
-    change = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
-    path = f"{topic_path(name)}/configs:alter"
-    await target.call(lambda client: client.send("POST", path, change, repeatable=True, patient=True))
+    change: AlteredConfigs = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    await target.call(lambda client: client.api.using(patient=True).update_topic_config_batch(name, change))
     with contextlib.suppress(Failure, TimeoutError):
         async with asyncio.timeout(OPENING_S):
             partitions = await target.call(lambda client: list_partitions(client, topic=name))
             led = {one["leader_id"]: one["partition_id"] for one in partitions if one["leader_id"] is not None}
             for leader_id, index in led.items():
-                await _until_copies_are_refused(TargetPartition(target, name, row["topic_id"], index, leader_id))
+                await _until_copies_are_refused(TargetPartition(target, name, str(row["topic_id"]), index, leader_id))
 
 
 async def _until_copies_are_refused(partition: TargetPartition) -> None:

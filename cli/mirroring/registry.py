@@ -17,6 +17,8 @@ from cli.schemas.registry_import import importable_copy, left_out_lines, setting
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
+from kraft_log.core.calls import Call
+from kraft_log.core.session import CALLS
 
 READ_EVERY_S: Final = 60.0
 REST_FACTOR: Final = 20
@@ -60,7 +62,7 @@ class RegistryCopier:
 
     def _read_if_changed(self) -> ForeignCopy | None:
         began_s = time.monotonic()
-        subjects = self._client.request("GET", f"{self._base}/subjects", repeatable=True).body
+        subjects = self._read(CALLS.list_subjects())
         if self._follows and began_s < self._due_s and subjects == self._subjects and not self._has_next_id():
             return None
         foreign = RegistryReader(self._client, self._base).read_to_import(None)
@@ -69,9 +71,12 @@ class RegistryCopier:
         self._due_s = now_s + max(READ_EVERY_S, REST_FACTOR * (now_s - began_s))
         return foreign
 
+    def _read(self, call: Call[object]) -> bytes:
+        return self._client.request(call._replace(target=self._base + call.target)).body
+
     def _has_next_id(self) -> bool:
         try:
-            self._client.request("GET", f"{self._base}/schemas/ids/{self._next_id}", repeatable=True)
+            self._read(CALLS.get_schema_by_id(self._next_id))
         except RequestFailure as failure:
             if failure.status in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
                 return False

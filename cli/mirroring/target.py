@@ -7,7 +7,7 @@ waits for a leader, or a node that is down, takes no client from the partitions 
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import endpoint_text, list_brokers
@@ -16,6 +16,7 @@ from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.copying.partition_routes import SingleAttempts
 from cli.terminal.invocation import Invocation
+from kraft_log.core.calls import Call
 
 CLIENTS: Final = 6
 """For each leader, and for the other requests."""
@@ -57,9 +58,11 @@ class Target:
         """Asks the cluster for its nodes, which take over if those that the operator gave go away."""
         self._model = model = HttpClient.of(invocation)
         brokers = list_brokers(model)
-        given = {endpoint_text(server._asdict()): server for server in model.servers}
-        self._given = {broker["broker_id"]: given.get(endpoint_text(broker["http"])) for broker in brokers}
-        self.metadata_version: int = (read_version(model) or {"version": 0})["version"]
+        given = {endpoint_text({"host": server.host, "port": server.port}): server for server in model.servers}
+        self._given: dict[int | None, Server | None] = {
+            broker["broker_id"]: given.get(endpoint_text(broker["http"])) for broker in brokers
+        }
+        self.metadata_version: int = 0 if (versions := read_version(model)) is None else versions["version"]
         add_nodes(invocation, model, brokers)
         model.close()
         self._lanes: dict[int | None, _Lane] = {}
@@ -75,12 +78,13 @@ class Target:
         async with self._others.client() as client:
             return await asyncio.to_thread(work, client)
 
-    async def get_list(self, path: str) -> list[Any]:
-        return await self.call(lambda client: client.get_list(path))
+    async def read(self, call: Call[T]) -> T:
+        """Make a call that changes nothing."""
+        return await self.call(lambda client: client.ask(call))
 
-    async def send(self, method: str, path: str, document: object) -> Any:
-        """For a request that does no harm if it arrives twice."""
-        return await self.call(lambda client: client.send(method, path, document, repeatable=True, retry=False))
+    async def change(self, call: Call[T]) -> T:
+        """Make a call that may be repeated. A passing refusal is raised at once, since the next round tries again."""
+        return await self.call(lambda client: client.ask(call, repeatable=True, retry=False))
 
 
 class TargetPartition:

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from broker.steps import runs
-from cli.client.cluster_partitions import Row, list_brokers, list_partitions, topic_path
-from cli.client.http_client import CLUSTER, RequestFailure
+from cli.client.cluster_partitions import list_brokers, list_partitions
+from cli.client.http_client import RequestFailure
 from cli.copying.checkpoint_texts import names_text
 from cli.mirroring.followed_settings import FollowedSettings, followed_topic_settings
 from cli.mirroring.mirror_source import mirror_source_text, mirrored_cluster_id
@@ -21,6 +21,9 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
+from kraft_log.api_types import AlteredConfig, NewTopic, PartitionData, TopicData
+from kraft_log.core.calls import Call
+from kraft_log.core.session import CALLS
 from metadata.topic_configs import MIRROR_SOURCE
 from wire.identifiers import uuid_to_text
 from wire.messages import ApiKey, config_resources
@@ -45,7 +48,7 @@ class MirroredTopic:
 
 
 class Feeds(Protocol):
-    def start_feed(self, topic: MirroredTopic, row: Row) -> None:
+    def start_feed(self, topic: MirroredTopic, row: PartitionData) -> None:
         """`row`: the partition here."""
 
     def end_feeds(self, topic: MirroredTopic) -> None: ...
@@ -79,7 +82,7 @@ class TopicFollower:
 
     async def follow(self, wanted: Mapping[str, SourceTopic]) -> bool:
         """Mirror these topics; returns whether a topic has failed for a reason that may pass. Raises Failure."""
-        here = {row["topic_name"]: row for row in await self.target.get_list(f"{CLUSTER}/topics")}
+        here = {row["topic_name"]: row for row in (await self.target.read(CALLS.list_topics()))["data"]}
         self._forget_ended(wanted, here)
         failures: dict[str, Failure] = {}
         topics = self._to_follow(wanted, here, failures)
@@ -110,7 +113,7 @@ class TopicFollower:
         self._troubled, self.has_followed = set(failures), True
         return any(self.troubles.may_pass(f"topic {name}") for name in failures)
 
-    def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row]) -> None:
+    def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData]) -> None:
         """End the mirrors that were promoted or deleted, here or at the source."""
         promoted = []
         for name, mirrored in list(self.mirrored.items()):
@@ -136,7 +139,7 @@ class TopicFollower:
         )
 
     def _to_follow(
-        self, wanted: Mapping[str, SourceTopic], here: Mapping[str, Row], failures: dict[str, Failure]
+        self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData], failures: dict[str, Failure]
     ) -> list[SourceTopic]:
         topics, existing = [], []
         for name, topic in wanted.items():
@@ -197,7 +200,7 @@ class TopicFollower:
     async def _follow(
         self,
         topic: SourceTopic,
-        row: Row | None,
+        row: TopicData | None,
         settings: FollowedSettings | Failure | None,
         replication_factor: int | None,
     ) -> None:
@@ -208,16 +211,18 @@ class TopicFollower:
         if row is None:
             assert settings is not None, "they are read for each topic that is not mirrored"
             row = await self._create(topic, settings.values, replication_factor)
-            mirrored = MirroredTopic(source=topic, topic_id=row["topic_id"], settings=settings.values)
-        mirrored = mirrored or MirroredTopic(source=topic, topic_id=row["topic_id"])
+            mirrored = MirroredTopic(source=topic, topic_id=str(row["topic_id"]), settings=settings.values)
+        mirrored = mirrored or MirroredTopic(source=topic, topic_id=str(row["topic_id"]))
         if settings is not None and settings.values != mirrored.settings:
-            changes: list[Row] = [{"name": key, "value": value} for key, value in settings.values.items()]
+            changes: list[AlteredConfig] = [{"name": key, "value": value} for key, value in settings.values.items()]
             gone = {*(mirrored.settings or ()), *settings.switched_off} - settings.values.keys()
             changes += [{"name": key, "operation": "DELETE"} for key in sorted(gone)]
-            await self.target.send("POST", f"{topic_path(topic.name)}/configs:alter", {"data": changes})
+            await self.target.change(CALLS.update_topic_config_batch(topic.name, {"data": changes}))
             mirrored.settings = settings.values
         if row["partitions_count"] < len(topic.leaders):
-            await self._change(topic, "PATCH", topic_path(topic.name), {"partitions_count": len(topic.leaders)})
+            await self._change(
+                topic, CALLS.update_partition_count(topic.name, {"partitions_count": len(topic.leaders)})
+            )
         if mirrored.partitions_count < len(topic.leaders):
             partitions = await self.target.call(lambda client: list_partitions(client, topic=topic.name))
             if len(partitions) < len(topic.leaders):
@@ -227,25 +232,27 @@ class TopicFollower:
                 self.feeds.start_feed(mirrored, partition)
             mirrored.partitions_count = len(topic.leaders)
 
-    async def _create(self, topic: SourceTopic, settings: Mapping[str, str], replication_factor: int | None) -> Row:
+    async def _create(
+        self, topic: SourceTopic, settings: Mapping[str, str], replication_factor: int | None
+    ) -> TopicData:
         configs = {**settings, MIRROR_SOURCE: self.mirror_source_of(topic)}
-        creation = {
+        creation: NewTopic = {
             "topic_name": topic.name,
             "partitions_count": len(topic.leaders),
             "replication_factor": replication_factor,
             "configs": [{"name": key, "value": value} for key, value in configs.items()],
         }
-        return await self._change(topic, "POST", f"{CLUSTER}/topics", creation)
+        return await self._change(topic, CALLS.create_topic(creation))
 
-    async def _change(self, topic: SourceTopic, method: str, path: str, document: Row) -> Row:
+    async def _change(self, topic: SourceTopic, call: Call[TopicData]) -> TopicData:
         """Create or grow the topic. A refusal does not count if a repeat or another mirror has done the same."""
         try:
-            row: Row = await self.target.send(method, path, document)
+            row = await self.target.change(call)
         except RequestFailure as refused:
             if refused.status != 400:
                 raise
             try:
-                row = await self.target.call(lambda client: client.get(topic_path(topic.name)))
+                row = await self.target.read(CALLS.get_topic(topic.name))
             except RequestFailure:
                 raise Failure(f"it can't be created here: {refused.message}{refused.replicas_hint}") from None
             if row.get("mirror_source") != self.mirror_source_of(topic) or row["partitions_count"] < len(topic.leaders):

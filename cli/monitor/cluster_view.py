@@ -4,26 +4,29 @@ Each node is asked for its own metrics. What does not answer is named in the rep
 """
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from cli.client.bootstrap import Server, servers
-from cli.client.cluster_partitions import INTERNAL_TOPICS, SCHEMAS_TOPIC, Row, list_brokers
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure
+from cli.client.cluster_partitions import INTERNAL_TOPICS, SCHEMAS_TOPIC, list_brokers
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.node_servers import add_nodes, node_servers
 from cli.monitor.group_lags import GroupLag, GroupLags
 from cli.monitor.node_counts import NodeCounts, NodeRates, Traffic, parse_counts, rates_between, total
 from cli.monitor.poller import Poller
 from cli.terminal.invocation import Invocation
+from kraft_log.api_types import BrokerData, HealthData
 
+Row = dict[str, object]
+"""A part of the report, as it is printed in JSON."""
 TIMEOUT_S: Final = 5.0
 LISTED_MAX: Final = 100
 """Topics and groups in a report."""
 
 
 class _ClusterState(NamedTuple):
-    health: Mapping[str, Any]
-    brokers: Sequence[Row]
+    health: HealthData | None
+    brokers: Sequence[BrokerData]
 
 
 class ClusterView:
@@ -60,7 +63,7 @@ class ClusterView:
     def report(self) -> Row:
         """Return the newest readings; rates that are not known yet are None."""
         reading = self._cluster.latest
-        state = reading.value if reading is not None else _ClusterState({}, ())
+        state = reading.value if reading is not None else _ClusterState(None, ())
         self._watch_nodes(state.brokers)
         rates = {broker_id: _rates(poller) for broker_id, poller in self._nodes.items()}
         known = [found for found in rates.values() if found is not None]
@@ -68,11 +71,11 @@ class ClusterView:
         reasons = list(self._reasons(state))
         return {
             "timestamp": time.time_ns() // 1_000_000,
-            "cluster_id": state.health.get("cluster_id"),
+            "cluster_id": state.health and state.health.get("cluster_id"),
             "healthy": not reasons,
             "reasons": reasons,
-            "topics_count": state.health.get("topics_count"),
-            "partitions_count": state.health.get("partitions_count"),
+            "topics_count": state.health and state.health.get("topics_count"),
+            "partitions_count": state.health and state.health.get("partitions_count"),
             "requests_per_s": _rounded(sum(found.requests for found in known)) if known else None,
             **_traffic(total(found.traffic for found in known) if known else None),
             "nodes": [self._node_row(broker, rates.get(broker["broker_id"])) for broker in state.brokers],
@@ -87,7 +90,7 @@ class ClusterView:
     def _new_client(self, known: Sequence[Server]) -> HttpClient:
         return HttpClient(known, timeout_s=self._invocation.timeout_s or TIMEOUT_S)
 
-    def _watch_nodes(self, brokers: Sequence[Row]) -> None:
+    def _watch_nodes(self, brokers: Sequence[BrokerData]) -> None:
         if {broker["broker_id"] for broker in brokers} == {*self._nodes} or not brokers:
             return
         listed = node_servers(self._invocation, self._reached, brokers)
@@ -106,11 +109,11 @@ class ClusterView:
                 yield f"node {broker_id} gives no metrics: {poller.failure.message}"
             elif poller.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
                 yield f"node {broker_id} does not answer: {poller.failure.problem}"
-        yield from state.health.get("reasons", ())
+        yield from state.health["reasons"] if state.health else ()
         if self._groups.failure is not None and self._cluster.failure is None:
             yield f"the lags of groups are not up to date: {self._groups.failure.message}"
 
-    def _node_row(self, broker: Row, rates: NodeRates | None) -> Row:
+    def _node_row(self, broker: BrokerData, rates: NodeRates | None) -> Row:
         poller = self._nodes.get(broker["broker_id"])
         counts = (
             poller.latest.value if poller is not None and poller.latest is not None and poller.failure is None else None
@@ -138,12 +141,11 @@ class ClusterView:
 
 
 def _read_state(client: HttpClient) -> _ClusterState:
-    return _ClusterState(client.get(f"{CLUSTER}/health?limit=0"), list_brokers(client))
+    return _ClusterState(client.api.get_health(limit=0), list_brokers(client))
 
 
 def _read_counts(client: HttpClient) -> NodeCounts:
-    answer = client.request("GET", "/metrics", headers={"Accept": "text/plain"}, repeatable=True, retry=False)
-    return parse_counts(answer.body.decode(errors="replace"))
+    return parse_counts(client.api.using(retry=False).get_metrics().decode(errors="replace"))
 
 
 def _rates(poller: Poller[NodeCounts]) -> NodeRates | None:
@@ -151,7 +153,7 @@ def _rates(poller: Poller[NodeCounts]) -> NodeRates | None:
     return None if before is None or latest is None or poller.failure else rates_between(before, latest)
 
 
-def _state_of(broker: Row, poller: Poller[NodeCounts] | None) -> str:
+def _state_of(broker: BrokerData, poller: Poller[NodeCounts] | None) -> str:
     is_silent = poller is not None and poller.failure is not None and not isinstance(poller.failure, RequestFailure)
     if broker["is_fenced"]:
         return "down" if is_silent else "fenced"

@@ -6,13 +6,13 @@ not asked for the longest time.
 
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode
+from kraft_log.api_types import ConsumerGroupData, QueueCounts
 
-GROUPS: Final = f"{CLUSTER}/consumer-groups"
 ASKED_MAX: Final = 40
 WINDOW_S: Final = 30.0
 
@@ -28,7 +28,7 @@ class GroupLag(NamedTuple):
     """Of the last 30 s; None after one reading."""
     behind_most: tuple[str, int] | None
     """The partition with the largest lag."""
-    queue: Mapping[str, Any] | None
+    queue: QueueCounts | None
     """The jobs of a share group by state."""
 
 
@@ -36,7 +36,7 @@ class _Summary(NamedTuple):
     at_s: float
     lag: int
     behind_most: tuple[str, int] | None
-    queue: Mapping[str, Any] | None = None
+    queue: QueueCounts | None = None
 
 
 class GroupLags:
@@ -46,7 +46,7 @@ class GroupLags:
 
     def read(self, client: HttpClient) -> list[GroupLag]:
         """Return all groups, those that are furthest behind first."""
-        listed = {one["consumer_group_id"]: one for one in client.get_list(GROUPS)}
+        listed = {one["consumer_group_id"]: one for one in client.api.list_consumer_groups()["data"]}
         self._summaries = {name: self._summaries.get(name, deque()) for name in listed}
         for name in self._due(list(listed)):
             self._ask(client, name)
@@ -61,7 +61,7 @@ class GroupLags:
 
     def _ask(self, client: HttpClient, name: str) -> None:
         try:
-            found = client.get(f"{GROUPS}/{segment(name)}/lag-summary")
+            found = client.api.get_consumer_group_lag_summary(name)
         except RequestFailure as failure:
             if failure.exit_code is not ExitCode.NOT_FOUND:
                 raise
@@ -70,7 +70,7 @@ class GroupLags:
         self._asked_s[name] = now_s
         if found["max_lag"] is None:
             return
-        behind_most = found["max_lag_topic_name"], found["max_lag_partition_id"]
+        behind_most = found["max_lag_topic_name"] or "", found["max_lag_partition_id"] or 0
         known.append(_Summary(now_s, found["total_lag"], behind_most, found.get("queue")))
         while known[0].at_s < now_s - WINDOW_S and len(known) > 2:
             known.popleft()
@@ -89,7 +89,7 @@ def _growth_per_s(known: Sequence[_Summary]) -> float | None:
     return (last.lag - first.lag) / max(last.at_s - first.at_s, 1e-3)
 
 
-def _group_lag(facts: Mapping[str, Any], known: Sequence[_Summary]) -> GroupLag:
+def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
     return GroupLag(
         facts["consumer_group_id"],
         facts["type"],

@@ -1,10 +1,10 @@
 """`kraft partition keep`: which replicas the cluster moves by itself."""
 
-from typing import Final
+from typing import Final, Literal
 
 import click
 
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import print_document
 
@@ -19,7 +19,7 @@ MEANINGS: Final = {
 
 @command()
 @click.argument("mode", type=click.Choice(list(MEANINGS)), required=False)
-def keep(mode: str | None) -> None:
+def keep(mode: Literal["off", "repair", "balance"] | None) -> None:
     """Choose which replicas the cluster moves by itself; without an argument, show it.
 
     \b
@@ -31,8 +31,10 @@ def keep(mode: str | None) -> None:
     kraft status says what moves or waits.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    client, path = HttpClient.of(invocation), f"{CLUSTER}/keeping"
-    found = client.get(path) if mode is None else client.send("PUT", path, {"replica_moves": mode}, repeatable=True)
+    api = HttpClient.of(invocation).api
+    found = api.get_keeping() if mode is None else api.update_keeping({"replica_moves": mode})
     seconds = found["lost_after_ms"] // 1000
     text = MEANINGS[found["replica_moves"]].format(lost=f"{seconds} s" if seconds < 120 else f"{seconds // 60} min")
-    print_document(invocation, {name: found[name] for name in ("replica_moves", "lost_after_ms")}, [text])
+    print_document(
+        invocation, {"replica_moves": found["replica_moves"], "lost_after_ms": found["lost_after_ms"]}, [text]
+    )

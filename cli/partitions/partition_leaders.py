@@ -4,13 +4,11 @@ Only an in-sync replica can become leader, unless the operator accepts that it m
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from cli.client.cluster_partitions import (
-    PARTITIONS,
-    Row,
     Selection,
     brokers_text,
     failures_text,
@@ -27,9 +25,14 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows
+from kraft_log.api_types import ElectedLeader, Election, NamedPartition, PartitionData, PartitionFailure
 
 PARTITIONS_A_REQUEST: Final = 1_000
 NAMED_MAX: Final = 5
+
+
+class _Elected(ElectedLeader):
+    leader_id_before: int | None
 
 
 @command("transfer-leader")
@@ -58,7 +61,7 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
     if not (preferred or unclean or names):
         raise click.UsageError("Name the partitions, such as orders-0, or use --preferred or --unclean.")
     client = HttpClient.of(invocation)
-    request: dict[str, Any] = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
+    request: Election = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
     if leader_id is not None:
         request["leader_id"] = leader_id
     if unclean:
@@ -82,7 +85,7 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
         raise Failure(failures_text(failures, outcome))
 
 
-def _finish_preferred(client: HttpClient, request: dict[str, Any], done: list[Row]) -> None:
+def _finish_preferred(client: HttpClient, request: Election, done: list[_Elected]) -> None:
     """Report an election for all partitions. It skips those that can't change without a word, so ask for them again."""
     skipped = [row for row in list_partitions(client) if row["leader_id"] != row["replica_ids"][0]]
     later, failures = _elect(client, request, skipped) if skipped else ([], [])
@@ -112,7 +115,7 @@ def _selections(client: HttpClient, names: Sequence[str], *, prefers_topics: boo
     return [select(text) for text in names]
 
 
-def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Row]:
+def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[PartitionData]:
     """The named partitions, and those without a leader of the named topics; without names, of all topics."""
     if not names:
         return list_partitions(client, state="unavailable")
@@ -121,7 +124,7 @@ def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Row]:
     return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
 
 
-def _question(rows: Sequence[Row]) -> str:
+def _question(rows: Sequence[PartitionData]) -> str:
     named = ", ".join(map(name_of, rows[:NAMED_MAX])) + (", ..." if len(rows) > NAMED_MAX else "")
     question = (
         f"Elect a leader for {named if len(rows) == 1 else f'{len(rows):,} partitions ({named})'} that may lack "
@@ -134,27 +137,33 @@ def _question(rows: Sequence[Row]) -> str:
     return f"Starting {brokers} would give {count(len(waiting), 'partition')} a leader with all records. {question}"
 
 
-def _complete_replicas(row: Row) -> list[int]:
+def _complete_replicas(row: PartitionData) -> list[int]:
     return [*row["in_sync_replica_ids"], *row["eligible_leader_replica_ids"]]
 
 
-def _elect(client: HttpClient, request: dict[str, Any], rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+def _elect(
+    client: HttpClient, request: Election, rows: Sequence[PartitionData]
+) -> tuple[list[_Elected], list[PartitionFailure]]:
     """Hold the election for the partitions, or without any for all; returns the successes and the failures."""
-    names = [{"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows]
+    names: list[NamedPartition] = [
+        {"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows
+    ]
     starts = range(0, len(names), PARTITIONS_A_REQUEST)
-    requests = [request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts] or [request]
+    requests: list[Election] = [
+        request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts
+    ] or [request]
     may_repeat = "leader_id" in request or request["election"] != "DESIGNATED"  # else each repeat chooses another
     before = {key_of(row): row["leader_id"] for row in rows}
-    done: list[Row] = []
-    failures: list[Row] = []
+    done: list[_Elected] = []
+    failures: list[PartitionFailure] = []
     for some in requests:
-        answer = client.send("POST", f"{PARTITIONS}:elect-leaders", some, repeatable=may_repeat)
+        answer = client.api.using(repeatable=may_repeat).elect_leaders(some)
         done += [{**found, "leader_id_before": before.get(key_of(found))} for found in answer["successes"]]
         failures += answer["failures"]
     return done, failures
 
 
-def _report(done: Sequence[Row], requested: Sequence[Row], nothing_text: str) -> None:
+def _report(done: Sequence[_Elected], requested: Sequence[PartitionData], nothing_text: str) -> None:
     invocation = current()
     if invocation.is_machine_readable:
         print_rows(invocation, (), done)
@@ -166,7 +175,7 @@ def _report(done: Sequence[Row], requested: Sequence[Row], nothing_text: str) ->
         click.echo(changed if done else nothing_text)
 
 
-def _outcome_text(row: dict[str, Any]) -> str:
+def _outcome_text(row: _Elected) -> str:
     if not row["changed"]:
         return str(row["message"])
     before = row["leader_id_before"]

@@ -5,15 +5,13 @@ refused before any move starts.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from broker.configuration.units import parse_bytes_per_s
 from cli.client.bootstrap import default_cluster_of
 from cli.client.cluster_partitions import (
-    PARTITIONS,
-    Row,
     Selection,
     brokers_text,
     check_brokers,
@@ -29,16 +27,16 @@ from cli.client.cluster_partitions import (
     target_of,
 )
 from cli.client.completion import complete_topics
-from cli.client.http_client import CLUSTER, HttpClient
+from cli.client.http_client import HttpClient
 from cli.partitions.plan_file import Plan, read_plan
-from cli.partitions.reassignment_watch import ReassignmentWatch
+from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, count, print_rows, size
+from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 
-THROTTLE: Final = f"{CLUSTER}/replication-throttle"
 NO_THROTTLE: Final = "none"
 NOTHING_TO_MOVE: Final = "Nothing to move: all replicas are in place."
 AT_ONCE: Final = 10_000
@@ -124,16 +122,16 @@ def move(
     if dry_run:
         _show(invocation, moves)
         return
-    rows = run_moves(invocation, client, moves, throttle=throttle, waits=waits)
+    done = run_moves(invocation, client, moves, throttle=throttle, waits=waits)
     if invocation.format == "json":
-        print_rows(invocation, (), rows)
-    elif not rows and not invocation.is_machine_readable:
+        print_rows(invocation, (), done)
+    elif not done and not invocation.is_machine_readable:
         click.echo(NOTHING_TO_MOVE)
 
 
 def plan(
     client: HttpClient,
-    rows: Sequence[Row],
+    rows: Sequence[PartitionData],
     *,
     to: Sequence[int] = (),
     leaving: Sequence[int] = (),
@@ -174,23 +172,23 @@ def _selections(wanted: Plan) -> list[Selection]:
     return [Selection(topic, tuple(partitions)) for topic, partitions in by_topic.items()]
 
 
-def _moves_of_plan(client: HttpClient, rows: Sequence[Row], wanted: Plan) -> list[Move]:
+def _moves_of_plan(client: HttpClient, rows: Sequence[PartitionData], wanted: Plan) -> list[Move]:
     """The moves of the partitions that the plan changes; only brokers that get a copy must be in service."""
     moves = [Move(*key_of(row), tuple(target_of(row)), wanted[key_of(row)]) for row in rows]
     check_brokers(list_brokers(client), sorted({one for move in moves for one in move.copied}), must_serve=True)
     return [move for move in moves if move.replicas != move.before]
 
 
-def _placement(row: Row) -> Placement:
+def _placement(row: PartitionData) -> Placement:
     return Placement(*key_of(row), tuple(target_of(row)), tuple(row["in_sync_replica_ids"]))
 
 
 def run_moves(
     invocation: Invocation, client: HttpClient, moves: Sequence[Move], *, throttle: int | str | None, waits: bool
-) -> list[Row]:
+) -> list[MoveRow]:
     """Start the moves, wait for them if `waits`, print their outcomes (except for `json`) and return them."""
     if throttle == NO_THROTTLE:
-        client.send("PUT", THROTTLE, {"bytes_per_s": None}, repeatable=True)
+        client.api.update_replication_throttle({"bytes_per_s": None})
     if not moves:
         return []
     limit = throttle if isinstance(throttle, int) else None
@@ -210,12 +208,12 @@ def run_moves(
     return rows
 
 
-def _start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -> list[dict[str, Any]]:
+def _start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -> list[PartitionFailure]:
     """Start the moves; returns those that were refused."""
-    failures: list[dict[str, Any]] = []
+    failures: list[PartitionFailure] = []
     for start in range(0, len(moves), AT_ONCE):
         batch = moves[start : start + AT_ONCE]
-        request: dict[str, Any] = {
+        request: Reassignments = {
             "reassignments": [
                 {"topic_name": move.topic, "partition_id": move.partition, "replicas": list(move.replicas)}
                 for move in batch
@@ -223,7 +221,7 @@ def _start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -
         }
         if limit is not None:
             request["throttle_bytes_per_s"] = limit
-        failures += client.send("POST", f"{PARTITIONS}:reassign", request, repeatable=True)["failures"]
+        failures += client.api.update_reassignments(request)["failures"]
     return failures
 
 
@@ -234,7 +232,7 @@ def _start_message(client: HttpClient, moves: Sequence[Move], limit: int | None)
     text = f"Moving {count(len(moves), 'partition')}"
     text += f": {count(copies, 'replica')} to copy to {brokers_text(receivers)}" if receivers else ": nothing to copy"
     if limit is None:
-        limit = client.get(THROTTLE)["bytes_per_s"]
+        limit = client.api.get_replication_throttle()["bytes_per_s"]
         return f"{text}, at most {size(limit)}/s (set earlier; --throttle none removes it)." if limit else f"{text}."
     return f"{text}, at most {size(limit)}/s."
 
@@ -242,19 +240,18 @@ def _start_message(client: HttpClient, moves: Sequence[Move], limit: int | None)
 def _remove_throttle(client: HttpClient) -> None:
     """Remove this move's throttle, unless another reassignment is in progress."""
     if not reassignments(client):
-        client.send("PUT", THROTTLE, {"bytes_per_s": None}, repeatable=True)
+        client.api.update_replication_throttle({"bytes_per_s": None})
 
 
 def _elect_first_replicas(client: HttpClient, moves: Sequence[Move]) -> None:
     """Elect the first replica if a move has changed it, before the controller's next balance would."""
-    wanted = [
+    wanted: list[NamedPartition] = [
         {"topic_name": move.topic, "partition_id": move.partition}
         for move in moves
         if move.replicas[0] != move.before[0]
     ]
     for start in range(0, len(wanted), AT_ONCE):
-        request = {"election": "PREFERRED", "partitions": wanted[start : start + AT_ONCE]}
-        client.send("POST", f"{PARTITIONS}:elect-leaders", request, repeatable=True)
+        client.api.elect_leaders({"election": "PREFERRED", "partitions": wanted[start : start + AT_ONCE]})
 
 
 def _show(invocation: Invocation, moves: Sequence[Move]) -> None:
@@ -280,11 +277,13 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
     if selections:
         wanted = {key_of(row) for row in partitions_of(client, selections)}
         moving = {key: row for key, row in moving.items() if key in wanted}
-    cancellations = [{"topic_name": topic, "partition_id": partition, "replicas": None} for topic, partition in moving]
-    failures: list[dict[str, Any]] = []
+    cancellations: list[Reassignment] = [
+        {"topic_name": topic, "partition_id": partition, "replicas": None} for topic, partition in moving
+    ]
+    failures: list[PartitionFailure] = []
     for start in range(0, len(cancellations), AT_ONCE):
-        answer = client.send(
-            "POST", f"{PARTITIONS}:reassign", {"reassignments": cancellations[start : start + AT_ONCE]}
+        answer = client.api.using(repeatable=False).update_reassignments(
+            {"reassignments": cancellations[start : start + AT_ONCE]}
         )
         # a move that has just finished is no failure
         failures += [failure for failure in answer["failures"] if failure["error_code"] not in GONE]

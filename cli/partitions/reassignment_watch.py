@@ -6,16 +6,17 @@ Invariant: a partition counts as moved only if the cluster lists its new replica
 import json
 import time
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import Row, list_brokers, list_partitions, reassignments, target_of
+from cli.client.cluster_partitions import list_brokers, list_partitions, reassignments, target_of
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import count, nodes_text
+from kraft_log.api_types import PartitionData, ReassignmentData
 from metadata.reassignment_plan import Move
 
 POLL_MIN_S: Final = 0.05
@@ -27,6 +28,8 @@ CONTINUES: Final = (
     "the moves continue: kraft partition list --reassigning shows them, kraft partition move TOPIC --cancel ends them"
 )
 Key = tuple[str, int]
+MoveRow = dict[str, object]
+"""A move as commands print it."""
 
 
 class ReassignmentWatch:
@@ -70,7 +73,7 @@ class ReassignmentWatch:
             left = count(len(self._waiting), "partition")
             raise Failure(f"interrupted, {left} not moved yet; {CONTINUES}", ExitCode.INTERRUPTED) from None
 
-    def report(self, *, waited: bool) -> list[Row]:
+    def report(self, *, waited: bool) -> list[MoveRow]:
         """Print the outcomes and return them; raises Failure if a partition was not moved."""
         if not waited:
             self._states = dict.fromkeys(self._moves, "moving")
@@ -91,7 +94,7 @@ class ReassignmentWatch:
     def _moved_count(self) -> int:
         return sum(state == "moved" for state in self._states.values())
 
-    def _update(self, moving: dict[Key, Row], status_line: StatusLine) -> None:
+    def _update(self, moving: dict[Key, ReassignmentData], status_line: StatusLine) -> None:
         gone = [key for key in self._waiting if key not in moving]
         for topic in dict.fromkeys(topic for topic, _ in gone):
             try:
@@ -104,7 +107,7 @@ class ReassignmentWatch:
                 if key[0] == topic and (state := self._state(key, rows.get(key[1]))) is not None:
                     self._end(key, state, status_line)
 
-    def _state(self, key: Key, row: Row | None) -> str | None:
+    def _state(self, key: Key, row: PartitionData | None) -> str | None:
         """The outcome of a move, or None if it is not certain yet."""
         if row is None:
             return self._once_settled(key, "deleted")
@@ -126,7 +129,7 @@ class ReassignmentWatch:
             before, after = (",".join(map(str, ids)) for ids in (move.before, move.replicas))
             click.echo(f"{move.topic}-{move.partition}  {before} -> {after}")
 
-    def _row(self, key: Key) -> dict[str, Any]:
+    def _row(self, key: Key) -> MoveRow:
         move = self._moves[key]
         return {
             "topic_name": move.topic,
@@ -136,7 +139,7 @@ class ReassignmentWatch:
             "state": self._states.get(key, "moving"),
         }
 
-    def _progress(self, moving: dict[Key, Row]) -> str:
+    def _progress(self, moving: dict[Key, ReassignmentData]) -> str:
         there = len(self._moves) - len(self._waiting)
         left = [moving[key]["remaining_offsets"] for key in self._waiting if key in moving]
         known = [remaining for remaining in left if remaining is not None]

@@ -6,22 +6,24 @@ Invariants: only records within the range are returned; a position moves only pa
 the cluster has deleted or lost, which is reported. Positions are not stored, since there is no group.
 """
 
-import json
+from __future__ import annotations
+
 import time
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import urlencode
+from typing import TYPE_CHECKING, Final, Literal
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.offsets import Point, Span
+from kraft_log.core.session import CALLS
 
 if TYPE_CHECKING:
     from cli.records.decoded_records import DecodedRecords
+    from cli.terminal.offsets import Point, Span
+    from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
 
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
@@ -54,7 +56,7 @@ class TopicConsumer:
         *,
         waits: bool,
         isolation: str = READ_COMMITTED,
-        decoded: "DecodedRecords | None" = None,
+        decoded: DecodedRecords | None = None,
     ) -> None:
         """`waits`: wait for records up to the span's end; otherwise read only existing records."""
         self.topic = topic
@@ -63,10 +65,12 @@ class TopicConsumer:
         self.skipped = SkippedRecords()
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._client = client
-        self._path = f"{CLUSTER}/topics/{segment(topic)}/partitions"
         self._span = span
         self._waits = waits
-        self._isolation = isolation
+        # A release without transactions refuses the parameter, so the default is left out.
+        self._isolation: Literal["read_uncommitted"] | None = (
+            None if isolation == READ_COMMITTED else "read_uncommitted"
+        )
         self._decoded = decoded
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
@@ -74,7 +78,7 @@ class TopicConsumer:
         self._ends: dict[int, int] = {}
         self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
         self._fetches_batches = False
-        listed = {entry["partition_id"]: entry for entry in client.get_list(self._path)}
+        listed = self._list_partitions()
         wrong = [partition for partition in partitions or () if partition not in listed]
         if wrong:
             raise Failure(
@@ -101,7 +105,7 @@ class TopicConsumer:
         `max_records`: how many the caller wants at most; it may get more.
         """
         if self._without_position:
-            self._set_positions({entry["partition_id"]: entry for entry in self._client.get_list(self._path)}, notice)
+            self._set_positions(self._list_partitions(), notice)
         has_moved = set[int]()
         for partition in self._with_backlog(max_records):
             position = self.positions[partition]
@@ -129,51 +133,53 @@ class TopicConsumer:
         from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
 
         del self._readable_ends[partition]
-        path = self._address(f"{partition}/records", offset=self.positions[partition], max_bytes=BACKLOG_BYTES)
+        call = CALLS.fetch_records(
+            self.topic,
+            partition,
+            offset=str(self.positions[partition]),
+            max_bytes=BACKLOG_BYTES,
+            isolation=self._isolation,
+        )
         try:
-            answer = self._client.request(
-                "GET", path, headers={"Accept": RECORD_BATCH}, repeatable=True, retry=False, attempt_s=ATTEMPT_S
-            )
+            answer = self._client.request(call._replace(accept=RECORD_BATCH), retry=False, attempt_s=ATTEMPT_S)
             for records in records_in(answer.body, self.topic, partition):
                 yield self._take(records, records.offsets[-1] + 1)
                 if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
                     return
         except (RequestFailure, UnreadableBatchError):
             return
-        headers = {name.lower(): value for name, value in answer.headers.items()}  # a proxy may change their case
+        headers = answer.headers
         self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
-        self._readable_ends[partition] = self._readable_end(headers, "high-watermark", "last-stable-offset")
+        self._note_end(partition, int(headers["high-watermark"]), int(headers.get("last-stable-offset", -1)))
 
-    def _readable_end(self, fields: Mapping[str, Any], high_watermark: str, last_stable_offset: str) -> int:
-        """The end for this reader, from the fields with these names; a release without transactions has only one."""
-        is_stable = self._isolation == READ_COMMITTED and last_stable_offset in fields
-        return int(fields[last_stable_offset if is_stable else high_watermark])
+    def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
+        """`last_stable_offset` is -1 from a node of a release without transactions."""
+        is_stable = self._isolation is None and last_stable_offset >= 0
+        self._readable_ends[partition] = last_stable_offset if is_stable else high_watermark
+
+    def _list_partitions(self) -> dict[int, PartitionData]:
+        return {entry["partition_id"]: entry for entry in self._client.api.list_partitions(self.topic)["data"]}
 
     def _poll(
         self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
     ) -> list[ConsumedRecords]:
         """Read the partitions with one request. `wait_ms` is None if others have records, and must not be delayed."""
-        request = {
+        request: ConsumeRequest = {
             "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": POLL_BYTES,
         }
-        decoded, body = self._decoded, json.dumps(request).encode()
-        path = self._address(
-            "-/records:consume", timeout=wait_ms or 0, **({} if decoded is None else {"format": "schema"})
+        decoded, retry = self._decoded, wait_ms is not None
+        call = CALLS.consume_records(
+            self.topic,
+            "-",
+            request,
+            timeout=wait_ms or 0,
+            format=None if decoded is None else "schema",
+            isolation=self._isolation,
         )
         try:
-            wait_s, retry = (wait_ms or 0) / 1000, wait_ms is not None
-            answer = self._client.request(
-                "POST",
-                path,
-                body=body,
-                headers={"Content-Type": "application/json"},
-                repeatable=True,
-                retry=retry,
-                wait_s=wait_s,
-                attempt_s=wait_s + ATTEMPT_S,
-            )
+            answer = self._client.request(call, retry=retry, attempt_s=ATTEMPT_S)
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition_id" in failure.document:
                 self._skip_damaged(failure.document, notice)
@@ -186,24 +192,18 @@ class TopicConsumer:
             return []
         pulled: list[ConsumedRecords] = []
         parse = parse_records if decoded is None else decoded.parse
-        for part in (answer.document() if decoded is None else decoded.document(answer.body))["partition_data_list"]:
+        document: ConsumeResponse = answer.document() if decoded is None else decoded.document(answer.body)
+        for part in document["partition_data_list"]:
             if "records" in part:
                 records = parse(self.topic, part["partition_id"], part["records"])
                 pulled.append(self._take(records, part["next_offset"]))
-                self._readable_ends[records.partition] = self._readable_end(
-                    part, "high_watermark", "last_stable_offset"
-                )
+                self._note_end(records.partition, part["high_watermark"], part.get("last_stable_offset", -1))
             elif part["error_code"] == DAMAGED:
                 self._skip_damaged(part, notice)
             else:
                 self._mark_unreadable(part["partition_id"], part["message"], notice)
         self._drop_finished()
         return pulled
-
-    def _address(self, resource: str, **query: int | str) -> str:
-        if self._isolation != READ_COMMITTED:  # a release without transactions refuses the parameter
-            query["isolation"] = self._isolation
-        return f"{self._path}/{resource}?{urlencode(query)}".removesuffix("?")
 
     def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
         """Move the partition's position; returns those of the records that are new and within its range."""
@@ -215,12 +215,12 @@ class TopicConsumer:
         self.positions[partition] = max(self.positions[partition], next_offset)
         return records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
 
-    def _set_positions(self, listed: Mapping[int, Mapping[str, Any]], notice: Notice | None = None) -> None:
+    def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
         for partition in sorted(self._without_position):
             entry = listed[partition]
             earliest, latest = entry["log_start_offset"], entry["high_watermark"]
-            if self._isolation == READ_COMMITTED:
+            if self._isolation is None:
                 latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
                 if notice is not None:  # at the first attempt the leader may just be busy
@@ -247,13 +247,15 @@ class TopicConsumer:
             notice(f"kraft: {self.topic} partition {partition}: {reason}; trying again")
         self.unreadable[partition] = reason
 
-    def _offset(self, point: Point, entry: Mapping[str, Any], bounds: tuple[int, int]) -> int:
+    def _offset(self, point: Point, entry: PartitionData, bounds: tuple[int, int]) -> int:
         partition = entry["partition_id"]
         earliest, latest = bounds
         if point.kind == "offset":
             return point.value
         if point.kind == "timestamp":
-            return int(self._client.get(self._address(f"{partition}/offset", timestamp=point.value))["offset"])
+            return self._client.api.list_partition_offsets(
+                self.topic, partition, timestamp=point.value, isolation=self._isolation
+            )["offset"]
         if point.kind == "end" and point.value < 0 and entry.get("has_transactions"):
             return self._count_back(partition, bounds, -point.value)
         return max(earliest, min(latest, (earliest if point.kind == "start" else latest) + point.value))
@@ -273,15 +275,23 @@ class TopicConsumer:
     def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
         """Leaves out what is damaged or deleted, which `pull` reports."""
         while start < end:
-            limits = {"max_records": min(end - start, POLL_RECORDS), "max_value_bytes": 1}
             try:
-                answer = self._client.get(self._address(f"{partition}/records", offset=start, **limits))
+                page = self._client.api.fetch_records(
+                    self.topic,
+                    partition,
+                    offset=str(start),
+                    max_records=min(end - start, POLL_RECORDS),
+                    max_value_bytes=1,
+                    isolation=self._isolation,
+                )
             except RequestFailure as failure:
                 if failure.error_code != DAMAGED and failure.status != OUT_OF_RANGE:
                     raise
-                answer = failure.document
-            yield from (record["offset"] for record in answer.get("records", ()) if record["offset"] < end)
-            following = answer["next_offset"] if "next_offset" in answer else answer["earliest_offset"]
+                error = failure.document
+                following = error["next_offset"] if "next_offset" in error else error["earliest_offset"]
+            else:
+                yield from (record["offset"] for record in page["records"] if record["offset"] < end)
+                following = page["next_offset"]
             start = following if following > start else end
 
     def _drop_finished(self) -> None:
@@ -289,7 +299,7 @@ class TopicConsumer:
             if self.positions.get(partition, end) >= end:
                 self.positions.pop(partition, None)
 
-    def _skip_damaged(self, part: Mapping[str, Any], notice: Notice) -> None:
+    def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
         partition, next_offset = part["partition_id"], part["next_offset"]
         assert next_offset > self.positions[partition], part
         notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(self.positions[partition], part)}")
@@ -304,7 +314,7 @@ class TopicConsumer:
         """
         moved = False
         for partition, offset in list(self.positions.items()):
-            bounds = self._client.get(self._address(f"{partition}/offset"))
+            bounds = self._client.api.list_partition_offsets(self.topic, partition, isolation=self._isolation)
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
                 self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)

@@ -1,6 +1,8 @@
 """Parses answers in `format=schema` for `kraft consume --decode`. Numbers keep all their digits."""
 
-from typing import Any, Final
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -8,7 +10,13 @@ from cli.records.record_format import ConsumedRecords, JsonBytes, parse_records
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kraft_log.api_types import FetchedRecord
+
 _decode: Final = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
+_PARTS: Final = ("key", "value")
 _STORED_TYPES: Final = ("STRING", "BINARY")
 
 
@@ -22,10 +30,10 @@ class DecodedRecords:
     def document(body: bytes) -> Any:
         return _decode(body)
 
-    def parse(self, topic: str, partition: int, records: list[dict[str, Any]]) -> ConsumedRecords:
+    def parse(self, topic: str, partition: int, records: Sequence[FetchedRecord]) -> ConsumedRecords:
         decoded: dict[tuple[str, int], JsonBytes] = {}
         for index, record in enumerate(records):
-            for part in ("key", "value"):
+            for part in _PARTS:
                 if (data := record[part]) is None:
                     continue
                 if data["type"] not in _STORED_TYPES:

@@ -5,20 +5,24 @@ Invariants: only printed records are committed; records that were printed but no
 next reader; the instance leaves its group however the command ends, if the cluster is reachable.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import secrets
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.consumer import READ_COMMITTED
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.session import CALLS
 
 if TYPE_CHECKING:
     from cli.records.decoded_records import DecodedRecords
+    from kraft_log.api_types import Error, InstanceOffset, NewInstance, PolledPartitions
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
 """After this time other members get the partitions of a consumer that was killed or whose output is blocked."""
@@ -44,7 +48,7 @@ class GroupConsumer:
         reset: str,
         notice: Notice,
         isolation: str = READ_COMMITTED,
-        decoded: "DecodedRecords | None" = None,
+        decoded: DecodedRecords | None = None,
     ) -> None:
         """`reset`: where to start without a committed offset, `earliest` or `latest`."""
         self.skipped = SkippedRecords()
@@ -55,12 +59,12 @@ class GroupConsumer:
         self._reset = reset
         self._isolation = isolation
         self._notice = notice
-        self._path: str | None = None
+        self._instance: str | None = None
         self._is_printed = False
 
     def __enter__(self) -> Self:
         for topic in self._topics:
-            self._client.get(f"{CLUSTER}/topics/{segment(topic)}")  # a member without topics would wait for ever
+            self._client.api.get_topic(topic)  # a member without topics would wait for ever
         self._join()
         return self
 
@@ -68,22 +72,28 @@ class GroupConsumer:
         self._client.close()  # it may still get the answer to an interrupted request
         self._client.timeout_s = min(self._client.timeout_s, LEAVE_TIMEOUT_S)
         with contextlib.suppress(Failure):
-            if self._path is not None:
+            if self._instance is not None:
                 self.commit()
-            if self._path is not None:
-                self._client.request("DELETE", self._path)
+            if self._instance is not None:
+                self._client.api.delete_consumer_instance(self._group_id, self._instance)
 
     def pull(self, *, wait_ms: int, max_records: int | None) -> list[ConsumedRecords]:
         """The next records; none after the timeout, or if the consumer has to join again."""
-        if self._path is None:
+        if self._instance is None:
             self._join()
         self._is_printed = False  # the new records are not, even if the answer is lost
-        bound = "" if max_records is None else f"&max_records={max_records}"
-        form, parse = ("auto", parse_records) if self._decoded is None else ("schema", self._decoded.parse)
-        path = f"{self._path}/records?format={form}&timeout={wait_ms}&max_bytes={POLL_BYTES}{bound}"
-        wait_s = wait_ms / 1000
+        parse = parse_records if self._decoded is None else self._decoded.parse
+        # Without an instance, which a new coordinator may have lost already, the node answers that it is gone.
+        call = CALLS.poll_consumer_instance(
+            self._group_id,
+            self._instance or "-",
+            format="auto" if self._decoded is None else "schema",
+            timeout=wait_ms,
+            max_bytes=POLL_BYTES,
+            max_records=max_records,
+        )
         try:
-            answer = self._client.request("GET", path, wait_s=wait_s, attempt_s=wait_s + ATTEMPT_S)
+            answer = self._client.request(call, attempt_s=ATTEMPT_S)
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition" in failure.document:
                 self._skip_damaged(failure.document)
@@ -97,7 +107,7 @@ class GroupConsumer:
                 raise
             self._discard_instance(failure.message)  # a new instance gets the records of the lost answer again
             return []
-        document = answer.document() if self._decoded is None else self._decoded.document(answer.body)
+        document: PolledPartitions = answer.document() if self._decoded is None else self._decoded.document(answer.body)
         parts = [part for part in document["partition_data_list"] if part["records"]]
         pulled = [parse(part["topic_name"], part["partition_id"], part["records"]) for part in parts]
         if not pulled:
@@ -114,10 +124,10 @@ class GroupConsumer:
         """Commit the positions if all pulled records are printed; also of partitions without records, so that the group
         knows where it started.
         """
-        if not self._is_printed or self._path is None:
+        if not self._is_printed or self._instance is None:
             return
         try:
-            self._client.request("POST", f"{self._path}/offsets", repeatable=True, retry=retry)
+            self._client.api.using(retry=retry).commit_consumer_instance_offsets(self._group_id, self._instance)
         except RequestFailure as failure:
             if failure.error_code != INSTANCE_GONE:
                 raise
@@ -126,42 +136,41 @@ class GroupConsumer:
 
     def _join(self) -> None:
         """Create an instance at any node, and subscribe it."""
-        settings = {
+        settings: NewInstance = {
             "auto.offset.reset": self._reset,
             "auto.commit.enable": False,
             "consumer.instance.timeout.ms": INSTANCE_TIMEOUT_MS,
         }
         if self._isolation != READ_COMMITTED:  # a release without transactions refuses the setting
             settings["isolation.level"] = self._isolation
-        base = f"/consumers/{segment(self._group_id)}"
+        api = self._client.api.using(repeatable=True, patient=True)
         created = None
         while created is None:
             request = settings | {"name": f"kraft-consume-{os.getpid()}-{secrets.token_hex(4)}"}
             try:
-                created = self._client.send("POST", base, request, repeatable=True, patient=True)
+                created = api.create_consumer_instance(self._group_id, request)
             except RequestFailure as failure:
                 if failure.error_code != INSTANCE_EXISTS:
                     raise  # otherwise an earlier attempt created it; it will expire
-        self._path = f"{base}/instances/{segment(created['instance_id'])}"
-        subscription = f"{self._path}/subscription"
+        self._instance = created["instance_id"]
         try:
-            self._client.send("POST", subscription, {"topics": self._topics}, repeatable=True, patient=True)
+            api.subscribe_consumer_instance(self._group_id, self._instance, {"topics": self._topics})
         except RequestFailure as failure:
             if failure.error_code != INSTANCE_GONE:
                 raise
-            self._path = None
+            self._instance = None
 
     def _discard_instance(self, why: str) -> None:
         """Delete the instance, so that the next pull joins again and the group does not wait for the old one."""
-        path, self._path, self._is_printed = self._path, None, False
+        instance, self._instance, self._is_printed = self._instance, None, False
         self._notice(f"kraft: group {self._group_id}: {why}; joining again")
         timeout_s, self._client.timeout_s = self._client.timeout_s, LEAVE_TIMEOUT_S
         with contextlib.suppress(Failure):
-            self._client.request("DELETE", f"{path}", retry=False)
+            self._client.api.using(retry=False).delete_consumer_instance(self._group_id, instance or "-")
         self._client.timeout_s = timeout_s
 
-    def _skip_damaged(self, document: Any) -> None:
+    def _skip_damaged(self, document: Error) -> None:
         topic, partition, following = document["topic"], document["partition"], document["next_offset"]
         self._notice(f"kraft: {topic} partition {partition}: {self.skipped.add(document['offset'], document)}")
-        position = {"topic": topic, "partition": partition, "offset": following}
-        self._client.send("POST", f"{self._path}/positions", {"offsets": [position]}, repeatable=True)
+        position: InstanceOffset = {"topic": topic, "partition": partition, "offset": following}
+        self._client.api.seek_consumer_instance(self._group_id, self._instance or "-", {"offsets": [position]})

@@ -6,20 +6,30 @@ answer comes. Invariant (S15): a batch without producer id that may have reached
 caller gets an exception.
 """
 
+from __future__ import annotations
+
 import http.client
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal, cast
 
-from cli.client.http_client import CLUSTER, HttpClient, OutcomeUnknown, RequestFailure, segment
-from cli.records.line_runs import Line, Run
+from cli.client.http_client import HttpClient, OutcomeUnknown, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.session import CALLS
 from wire.compression import Compression
 from wire.partitioner import partition_for_key, partitions_for_keys
 from wire.record_batch import assemble_batch, build_batch
 from wire.record_columns import encode_columns
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cli.records.line_runs import Line, Run
+    from kraft_log.api_types import PartitionData, RecordBatchResponse
+    from kraft_log.core.calls import Call
+
+Acks = Literal["all", "-1", "0", "1"]
 
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 TOO_LARGE: Final = http.client.REQUEST_ENTITY_TOO_LARGE
@@ -65,7 +75,7 @@ class ProduceOptions:
 
     topic: str
     partition: int | None = None
-    acks: str = "all"
+    acks: Acks = "all"
     compression: Compression = Compression.NONE
     headers: tuple[tuple[str, bytes | None], ...] = ()
     """Added to every record, after its own."""
@@ -95,7 +105,7 @@ class Receipts:
     after_missing: int = 0
     """Records of later lines that were acknowledged."""
 
-    def add(self, partition: int, lines: Run, answer: Any) -> None:
+    def add(self, partition: int, lines: Run, answer: RecordBatchResponse | None) -> None:
         """Count an acknowledged batch; `answer` is None if its offsets are unknown."""
         receipt = self.partitions.setdefault(partition, PartitionReceipt())
         if answer is not None:
@@ -114,8 +124,7 @@ class Producer:
         self.receipts = Receipts()
         self._client = client
         self._options = options
-        self._path = f"{CLUSTER}/topics/{segment(options.topic)}"
-        listed = client.get_list(f"{self._path}/partitions")
+        listed = client.api.list_partitions(options.topic)["data"]
         self._partitions_count = len(listed)
         self._partitions = self._choose(listed)
         # start at a random partition: small inputs must not all go to partition 0
@@ -123,7 +132,7 @@ class Producer:
         self._acknowledged: list[Run] = []  # the parts of the run that is being written
         self._identity = self._get_identity()
 
-    def _choose(self, listed: Sequence[Mapping[str, Any]]) -> list[int]:
+    def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
         """The partitions for records without a key: the requested one, or all that have a leader."""
         requested = self._options.partition
         if requested is None:
@@ -226,26 +235,18 @@ class Producer:
         self._acknowledged.append(lines)
         return None
 
-    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> Any:
+    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> RecordBatchResponse | None:
         """Send a batch and return the answer; None for a duplicate whose offsets the cluster has forgotten."""
         options, identity = self._options, self._identity
         batch = self._build_batch(partition, lines)
-        path = f"{self._path}/partitions/{partition}/records?acks={options.acks}"
-        headers = {"Content-Type": RECORD_BATCH}
-        if identity is None:
-            return self._client.request("POST", path, body=batch, headers=headers, retry=wait_for_leader).document()
         attempt_s = min(ATTEMPT_S, self._client.timeout_s / 2)
+        timeout_ms = None if identity is None else max(1, int(attempt_s * 900))
+        call = CALLS.produce_record_to_partition(options.topic, partition, {}, acks=options.acks, timeout=timeout_ms)
+        of_batch = cast("Call[RecordBatchResponse]", call._replace(body=batch, content_type=RECORD_BATCH))
+        if identity is None:
+            return self._client.ask(of_batch, retry=wait_for_leader)
         try:
-            return self._client.request(
-                "POST",
-                f"{path}&timeout={max(1, int(attempt_s * 900))}",
-                body=batch,
-                headers=headers,
-                repeatable=True,
-                retry=wait_for_leader,
-                attempt_s=attempt_s,
-                patient=True,
-            ).document()
+            return self._client.ask(of_batch, repeatable=True, retry=wait_for_leader, attempt_s=attempt_s, patient=True)
         except RequestFailure as failure:
             if failure.error_code == WRITTEN_BEFORE:
                 return None
@@ -273,7 +274,7 @@ class Producer:
         if self._options.acks not in ("all", "-1"):
             return None
         try:
-            answer = self._client.send("POST", f"{CLUSTER}/producers", {}, repeatable=True, attempt_s=ATTEMPT_S / 2)
+            answer = self._client.api.using(attempt_s=ATTEMPT_S / 2).create_producer({})
         except RequestFailure as failure:
             if failure.status == NO_ROUTE:
                 return None
@@ -284,9 +285,8 @@ class Producer:
 def _with_lines(failure: RequestFailure, lines: Run, noun: str) -> RequestFailure:
     """Add the numbers of the lines to the failure's message."""
     doubt = "; they may or may not have been written" if failure.outcome_is_unknown else ""
-    result = RequestFailure(failure.status, failure.document, f"{_lines_text(lines, noun)}: {failure.message}{doubt}")
-    result.is_in_doubt = failure.is_in_doubt
-    return result
+    failure.message = failure.problem = f"{_lines_text(lines, noun)}: {failure.message}{doubt}"
+    return failure
 
 
 def _lines_text(lines: Run, noun: str) -> str:

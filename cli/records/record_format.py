@@ -5,6 +5,8 @@ decoding them. Invariant: `record_documents.py` converts a document of `json_doc
 byte.
 """
 
+from __future__ import annotations
+
 import base64
 import re
 from collections.abc import Callable, Iterable, Sequence
@@ -13,10 +15,13 @@ from functools import partial
 from itertools import repeat
 from json.encoder import encode_basestring
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from cli.terminal.plain_text import printable_lines
 from cli.terminal.rendering import escape_late_controls, json_text
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import FetchedData, FetchedRecord
 
 Contents = Sequence[bytes | None]
 Headers = Sequence[tuple[str, bytes | None]]
@@ -57,7 +62,7 @@ class ConsumedRecords:
         fields = self.offsets[index], self.timestamps_ms[index], self.keys[index], self.values[index]
         return ConsumedRecord(self.topic, self.partition, *fields, tuple(self.headers[index]))
 
-    def __getitem__(self, part: slice) -> "ConsumedRecords":
+    def __getitem__(self, part: slice) -> ConsumedRecords:
         if part.indices(len(self)) == (0, len(self), 1):
             return self
         columns = self.offsets[part], self.timestamps_ms[part], self.keys[part], self.values[part], self.headers[part]
@@ -195,7 +200,7 @@ def json_value(content: bytes | None) -> Any:
         return {"base64": base64.b64encode(content).decode()}
 
 
-def parse_records(topic: str, partition: int, records: Sequence[dict[str, Any]]) -> ConsumedRecords:
+def parse_records(topic: str, partition: int, records: Sequence[FetchedRecord]) -> ConsumedRecords:
     """Parse the records of one partition in an answer of the HTTP API."""
     offsets, timestamps_ms, keys, values, headers = (
         list(map(itemgetter(name), records)) for name in ("offset", "timestamp", "key", "value", "headers")
@@ -206,7 +211,7 @@ def parse_records(topic: str, partition: int, records: Sequence[dict[str, Any]])
     return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
 
 
-def _data(data: dict[str, Any] | None) -> bytes | None:
+def _data(data: FetchedData | None) -> bytes | None:
     if data is None or data["data"] is None:
         return None
     text: str = data["data"]

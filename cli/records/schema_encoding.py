@@ -1,15 +1,21 @@
 """Has a node encode the JSON that `kraft produce --schema` reads. The first answer fixes the schema for the rest."""
 
+from __future__ import annotations
+
 import base64
 import http
-from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.cell_types import CellTypes, cell_types
 from cli.records.line_runs import Run, RunCutter
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kraft_log.api_types import EncodedDocument, EncodeRequest
 
 
 class SchemaEncoder:
@@ -18,23 +24,23 @@ class SchemaEncoder:
     def __init__(self, client: HttpClient, topic: str, *, part: str, subject: str, noun: str) -> None:
         """An empty `subject` is that of the topic."""
         self._client = client
-        self._path = f"{CLUSTER}/topics/{segment(topic)}"
+        self._topic = topic
         self._part = part
         self._noun = noun
-        self._choice: dict[str, Any] = {"subject": subject or f"{topic}-{part}"}
+        self._choice: EncodeRequest = {"documents": [], "subject": subject or f"{topic}-{part}"}
         self._encode([])  # a missing subject shows before the first line is typed
 
     def cell_types(self) -> CellTypes:
         """Return the types that the schema gives to the cells of a CSV file."""
-        schema_id = self._choice["schema_id"]
+        schema_id = self._choice["schema_id"] or 0
         try:
             # Only the topic's route knows the schemas of a foreign registry, but it needs the right to read.
-            answer = self._client.get(f"{self._path}/schemas/{schema_id}")
+            answer = self._client.api.get_record_schema(self._topic, schema_id)
         except RequestFailure as failure:
             if failure.status not in (http.HTTPStatus.UNAUTHORIZED, http.HTTPStatus.FORBIDDEN):
                 raise
-            answer = self._client.get(f"/schemas/ids/{schema_id}")
-            return cell_types(answer["schemaType"], answer["schema"])
+            registered = self._client.api.get_schema_by_id(schema_id)
+            return cell_types(registered["schemaType"], registered["schema"])
         return cell_types(answer["schema_type"], answer["schema"])
 
     def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
@@ -59,11 +65,8 @@ class SchemaEncoder:
             if failure is not None:
                 raise failure
 
-    def _encode(self, contents: list[bytes]) -> list[dict[str, str]]:
+    def _encode(self, contents: list[bytes]) -> list[EncodedDocument]:
         documents = [base64.b64encode(content).decode() for content in contents]
-        answer = self._client.send(
-            "POST", f"{self._path}/records:encode", {**self._choice, "documents": documents}, repeatable=True
-        )
-        self._choice = {"schema_id": answer["schema_id"]}
-        results: list[dict[str, str]] = answer["results"]
-        return results
+        answer = self._client.api.encode_records(self._topic, self._choice | {"documents": documents})
+        self._choice = {"documents": [], "schema_id": answer["schema_id"]}
+        return answer["results"]

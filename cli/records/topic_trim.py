@@ -1,11 +1,10 @@
 """`kraft topic trim`: delete the oldest records of a topic."""
 
 import time
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
-from cli.client.cluster_partitions import topic_path
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
@@ -42,9 +41,8 @@ def trim(*, name: str, before: str, partitions: tuple[int, ...]) -> None:
     invocation = current()
     point = _point(before)
     client = HttpClient.of(invocation)
-    path = f"{topic_path(name)}/partitions"
-    wanted = partitions or [row["partition_id"] for row in client.get_list(path)]
-    cuts = [_cut(client, f"{path}/{partition}", point) for partition in sorted(set(wanted))]
+    wanted = partitions or [row["partition_id"] for row in client.api.list_partitions(name)["data"]]
+    cuts = [_cut(client, name, partition, point) for partition in sorted(set(wanted))]
     if invocation.may_ask and (records := sum(cut.before - cut.earliest for cut in cuts)):
         invocation.confirm(f"Delete the oldest {count(records, 'record')} of topic {name}?")
     print_rows(invocation, COLUMNS, [_trim(client, cut) for cut in cuts])
@@ -63,14 +61,16 @@ def _point(text: str) -> Point:
 class _Cut(NamedTuple):
     """The offsets of a partition to delete: from `earliest` up to `before`, which stays."""
 
-    path: str
+    topic: str
+    partition: int
     earliest: int
     before: int
 
 
-def _cut(client: HttpClient, path: str, point: Point) -> _Cut:
-    query = f"?timestamp={point.value}" if point.kind == "timestamp" else ""
-    known = client.get(f"{path}/offset{query}")
+def _cut(client: HttpClient, topic: str, partition: int, point: Point) -> _Cut:
+    known = client.api.list_partition_offsets(
+        topic, partition, timestamp=point.value if point.kind == "timestamp" else None
+    )
     earliest, latest = known["earliest_offset"], known["latest_offset"]
     match point.kind:
         case "start":
@@ -85,10 +85,9 @@ def _cut(client: HttpClient, path: str, point: Point) -> _Cut:
                 raise Failure(
                     f"partition {known['partition_id']} ends at {latest}: {before} is beyond it", ExitCode.FAILURE
                 )
-    return _Cut(path, earliest, max(earliest, min(before, latest)))
+    return _Cut(topic, partition, earliest, max(earliest, min(before, latest)))
 
 
-def _trim(client: HttpClient, cut: _Cut) -> dict[str, Any]:
-    wanted = {"before_offset": cut.before}
-    answer: dict[str, Any] = client.send("POST", f"{cut.path}/records:trim", wanted, repeatable=True)
+def _trim(client: HttpClient, cut: _Cut) -> dict[str, object]:
+    answer = client.api.using(repeatable=True).trim_partition(cut.topic, cut.partition, {"before_offset": cut.before})
     return {**answer, "deleted": max(0, answer["log_start_offset"] - cut.earliest)}

@@ -4,14 +4,14 @@ import difflib
 import json
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, cast
 
 import click
 
-from cli.client.http_client import HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.client.other_registry import registry_client
 from cli.schemas.registry_copies import RegistryReader, import_copy
@@ -23,6 +23,9 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
+from kraft_log.api_types import CheckSchemaRequest, DraftSchema, LevelUpdate, RegisteredSchema, SchemaString
+from kraft_log.core.calls import Call, T
+from kraft_log.core.session import CALLS
 from schemas.copies import RegistryCopy
 from schemas.errors import Code
 from schemas.model import LATEST, Level, Mode
@@ -68,7 +71,7 @@ def _lacks_registry() -> bool:
     subjects shows the difference, since every registry has it.
     """
     try:
-        HttpClient.of(current()).get("/subjects?limit=1")
+        HttpClient.of(current()).api.list_subjects(limit=1)
     except RequestFailure as failure:
         return failure.status == HTTPStatus.NOT_FOUND
     return False
@@ -81,10 +84,6 @@ def schema() -> None:
     A subject holds the versions of a schema. Serializers use TOPIC-value and TOPIC-key, and any node's HTTP address as
     their schema.registry.url.
     """
-
-
-def _path(subject: str) -> str:
-    return f"/subjects/{segment(subject)}"
 
 
 def _schema_file(function: Callable[..., None]) -> Callable[..., None]:
@@ -119,21 +118,22 @@ def _body(options: dict[str, Any], resolve: Resolve) -> Body:
     return body_of(options["file"], options["schema_type"], options["references"], options["folders"], resolve)
 
 
-def _send(client: HttpClient, path: str, subject: str, body: Body) -> Any:
+def _send(client: HttpClient, subject: str, call: Call[T]) -> T:
     try:
-        return client.send("POST", path, body, repeatable=True)
+        return client.ask(call)
     except RequestFailure as failure:
         if failure.error_code == Code.INVALID_SCHEMA:
             raise Failure(printable(f"{subject}: {failure.message}")) from None
         raise
 
 
-def _problems(client: HttpClient, subject: str, body: Body) -> list[str]:
-    return list(_send(client, f"/compatibility{_path(subject)}/versions?verbose=true", subject, body)["messages"])
+def _problems(client: HttpClient, subject: str, body: Body, drafts: Sequence[DraftSchema] = ()) -> list[str]:
+    request = cast("CheckSchemaRequest", {**body, "drafts": drafts} if drafts else body)
+    return _send(client, subject, CALLS.check_compatibility(subject, request, verbose=True))["messages"]
 
 
 def _refuse(client: HttpClient, subject: str, problems: list[str]) -> NoReturn:
-    level = client.get(f"/config/{segment(subject)}?defaultToGlobal=true")["compatibilityLevel"]
+    level = client.api.get_subject_config(subject, default_to_global=True)["compatibilityLevel"]
     lines = "".join(f"\n  {printable(problem)}" for problem in problems)
     raise Failure(f"the schema is not compatible with {printable(subject)}, whose level is {level}:{lines}")
 
@@ -151,15 +151,15 @@ def register(*, subject: str, **options: Any) -> None:
     """  # noqa: D301 - click's mark for "keep these lines"
     client = HttpClient.of(current())
 
-    def send(name: str, body: Body) -> Any:
+    def send(name: str, body: Body) -> RegisteredSchema:
         try:
-            return _send(client, f"{_path(name)}/versions", name, body)
+            return _send(client, name, CALLS.register_schema(name, body))
         except RequestFailure as failure:
             if failure.status == HTTPStatus.CONFLICT and (problems := _problems(client, name, body)):
                 _refuse(client, name, problems)
             raise
 
-    found = send(subject, _body(options, lambda name, body: int(send(name, body)["version"])))
+    found = send(subject, _body(options, lambda name, body: send(name, body)["version"]))
     text = f"Version {found['version']} of {printable(subject)} has the id {found['id']}."
     print_document(current(), found, [text])
 
@@ -173,15 +173,15 @@ def check(*, subject: str, **options: Any) -> None:
     that a .proto imports are checked too, and count as they are on disk.
     """
     client = HttpClient.of(current())
-    drafts: list[Body] = []  # the imports that `register` would register first
+    drafts: list[DraftSchema] = []  # the imports that `register` would register first
 
     def uses_drafts(body: Body) -> bool:
         subjects = {draft["subject"] for draft in drafts}
-        return any(used["version"] == LATEST and used["subject"] in subjects for used in body["references"])
+        return any(used["version"] == LATEST and used["subject"] in subjects for used in body["references"] or ())
 
     def check_as_new(name: str, body: Body) -> list[str]:
-        problems = _problems(client, name, {**body, "drafts": drafts} if uses_drafts(body) else body)
-        mode = client.get(f"/mode/{segment(name)}?defaultToGlobal=true")["mode"]
+        problems = _problems(client, name, body, drafts if uses_drafts(body) else ())
+        mode = client.api.get_subject_mode(name, default_to_global=True)["mode"]
         if not problems and mode != Mode.READWRITE and (uses_drafts(body) or _version_of(client, name, body) is None):
             raise Failure(f"{printable(name)} is in the mode {mode}, so it takes no new version: set it to READWRITE")
         return problems
@@ -192,7 +192,7 @@ def check(*, subject: str, **options: Any) -> None:
         if problems := check_as_new(name, body):
             _refuse(client, name, problems)
         current().notice(f"The import {printable(name)} would be registered too.")
-        drafts.append({"subject": name, "schema": body["schema"], "references": body["references"]})
+        drafts.append({"subject": name, "schema": body["schema"], "references": body["references"] or []})
         return LATEST
 
     problems = check_as_new(subject, _body(options, check_import))
@@ -204,16 +204,18 @@ def check(*, subject: str, **options: Any) -> None:
 
 def _version_of(client: HttpClient, subject: str, body: Body) -> int | None:
     try:
-        return int(_send(client, _path(subject), subject, body)["version"])
+        return _send(client, subject, CALLS.look_up_schema(subject, body))["version"]
     except RequestFailure as failure:
         if failure.error_code not in (Code.SUBJECT_NOT_FOUND, Code.SCHEMA_NOT_FOUND):
             raise
         return None
 
 
-def _versions(client: HttpClient, query: str) -> Iterator[Any]:
+def _versions(client: HttpClient, subject: str | None, *, deleted: bool) -> Iterator[RegisteredSchema]:
     offset = 0
-    while page := client.get(f"/schemas?{query}&offset={offset}&limit={PAGE}"):
+    while page := client.api.list_schemas(
+        deleted=deleted, latest_only=subject is None, subject_prefix=subject, offset=offset, limit=PAGE
+    ):
         yield from page
         if len(page) < PAGE:
             return
@@ -226,11 +228,10 @@ def _versions(client: HttpClient, query: str) -> Iterator[Any]:
 def list_schemas(*, subject: str | None, deleted: bool) -> None:
     """List the subjects with their last versions, or all versions of SUBJECT."""
     invocation, client = current(), HttpClient.of(current())
-    query = f"deleted={deleted}&" + ("latestOnly=true" if subject is None else f"subjectPrefix={segment(subject)}")
-    found = (row for row in _versions(client, query) if subject in (None, row["subject"]))
+    found = (row for row in _versions(client, subject, deleted=deleted) if subject in (None, row["subject"]))
     rows = [{name: value for name, value in row.items() if name != "schema"} for row in found]
     if not rows and subject is not None:
-        client.get(f"{_path(subject)}/versions")  # says why
+        client.api.list_subject_versions(subject)  # says why
     if not rows and not invocation.is_machine_readable:
         invocation.notice(client.empty_text("schemas", ": kraft schema register SUBJECT FILE"))
         return
@@ -238,12 +239,11 @@ def list_schemas(*, subject: str | None, deleted: bool) -> None:
     print_rows(invocation, (*COLUMNS, state) if deleted else COLUMNS, rows)
 
 
-def _find(client: HttpClient, subject: str, version: str) -> Any:
-    deleted = "" if version == "latest" else "?deleted=true"
-    return client.get(f"{_path(subject)}/versions/{segment(version)}{deleted}")
+def _find(client: HttpClient, subject: str, version: str) -> RegisteredSchema:
+    return client.api.get_subject_version(subject, version, deleted=None if version == "latest" else True)
 
 
-def _print_text(document: dict[str, Any], lines: list[str]) -> None:
+def _print_text(document: Mapping[str, object], lines: list[str]) -> None:
     """Print the text of a schema, which a file must get exactly, or the document as JSON."""
     if current().is_machine_readable:
         print_document(current(), document, ())
@@ -268,7 +268,9 @@ def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
     if (subject is None) == (schema_id is None):
         raise click.UsageError("Name either a subject or an --id.")
     client = HttpClient.of(current())
-    found = client.get(f"/schemas/ids/{schema_id}") if subject is None else _find(client, subject, version)
+    found: SchemaString = (
+        client.api.get_schema_by_id(schema_id or 0) if subject is None else _find(client, subject, version)
+    )
     text = found["schema"].removesuffix("\n")
     is_one_long_line = terminal_columns() is not None and "\n" not in text
     _print_text(found, [_readable(text) if is_one_long_line else text])
@@ -295,7 +297,7 @@ def diff(*, subject: str, versions: tuple[str, ...]) -> None:
 
     if len(versions) > 2:
         raise click.UsageError("Name two versions at most.")
-    if not versions and len(versions := tuple(map(str, client.get(f"{_path(subject)}/versions")[-2:]))) == 1:
+    if not versions and len(versions := tuple(map(str, client.api.list_subject_versions(subject)[-2:]))) == 1:
         raise Failure(f"{printable(subject)} has only one version: name a file to compare it with")
     if len(versions) == 1:
         versions = (*versions, "latest") if _is_version(versions[0]) else ("latest", *versions)
@@ -328,16 +330,18 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
       NONE       any schema is accepted
     BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE check all versions.
     """  # noqa: D301 - click's mark for "keep these lines"
-    client, path = HttpClient.of(current()), "/config" if subject is None else f"/config/{segment(subject)}"
+    api = HttpClient.of(current()).api.using(repeatable=True)
     if level == DEFAULT_LEVEL:
         try:
-            client.request("DELETE", path, repeatable=True)
+            api.delete_global_config() if subject is None else api.delete_subject_config(subject)
         except RequestFailure as failure:
             if failure.error_code != Code.SUBJECT_NOT_FOUND:  # it has none of its own
                 raise
     elif level is not None:
-        client.send("PUT", path, {"compatibility": level}, repeatable=True)
-    found = client.get(f"{path}?defaultToGlobal=true")["compatibilityLevel"]
+        update: LevelUpdate = {"compatibility": level}
+        api.update_global_config(update) if subject is None else api.update_subject_config(subject, update)
+    config = api.get_global_config() if subject is None else api.get_subject_config(subject, default_to_global=True)
+    found = config["compatibilityLevel"]
     print_document(current(), {"subject": subject, "compatibility": found}, [found])
 
 
@@ -349,24 +353,30 @@ def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
     invocation, client = current(), HttpClient.of(current())
     if version is None:
-        client.get(f"{_path(subject)}/versions?deleted=true")
-        path, name = _path(subject), printable(subject)
+        client.api.list_subject_versions(subject, deleted=True)
+        number, name = None, printable(subject)
     else:
         number = _find(client, subject, version)["version"]
-        path, name = f"{_path(subject)}/versions/{number}", f"version {number} of {printable(subject)}"
+        name = f"version {number} of {printable(subject)}"
     invocation.confirm(
         f"Delete {name} permanently? Its records cannot be read then." if permanent else f"Delete {name}?"
     )
+
+    def remove(*, permanent: bool | None) -> list[int]:
+        if number is None:
+            return client.api.delete_subject(subject, permanent=permanent)
+        return [client.api.delete_subject_version(subject, number, permanent=permanent)]
+
     try:
-        deleted = client.request("DELETE", path).document()
+        deleted = remove(permanent=None)
     except RequestFailure as failure:
         if failure.error_code not in (Code.SUBJECT_SOFT_DELETED, Code.VERSION_SOFT_DELETED):
             raise
         if not permanent:
             raise Failure(f"{name} is deleted already; --permanent removes it", ExitCode.NOT_FOUND) from None
     if permanent:
-        deleted = client.request("DELETE", f"{path}?permanent=true").document()
-    document = {"subject": subject, "versions": deleted if version is None else [deleted], "permanent": permanent}
+        deleted = remove(permanent=True)
+    document = {"subject": subject, "versions": deleted, "permanent": permanent}
     print_document(invocation, document, [f"Deleted {name}{' permanently' if permanent else ''}."])
 
 

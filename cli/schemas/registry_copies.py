@@ -11,8 +11,10 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct, structs
 
-from cli.client.http_client import CLUSTER, HttpClient, RequestFailure, segment
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
+from kraft_log.core.calls import Call
+from kraft_log.core.session import CALLS
 from schemas.copies import RegistryCopy, parts_of
 from schemas.errors import RegistryError
 from schemas.foreign_settings import unapplied_settings
@@ -79,20 +81,20 @@ class _Page(Struct):
 def export_registry(client: HttpClient) -> RegistryCopy:
     """All of the cluster's own registry; an export begins again if its coordinator moves."""
     attempts = 0
-    copy, query = RegistryCopy(), ""
+    copy, page_name = RegistryCopy(), None
     while True:
         try:
-            answer = client.request("GET", f"{CLUSTER}/schemas:export{query}", repeatable=True, attempt_s=ATTEMPT_S)
+            answer = client.request(CALLS.export_schemas(page=page_name), attempt_s=ATTEMPT_S)
         except RequestFailure as failure:
-            if not query or failure.status != HTTPStatus.NOT_FOUND or (attempts := attempts + 1) == EXPORT_ATTEMPTS:
+            if not page_name or failure.status != HTTPStatus.NOT_FOUND or (attempts := attempts + 1) == EXPORT_ATTEMPTS:
                 raise
-            copy, query = RegistryCopy(), ""
+            copy, page_name = RegistryCopy(), None
             continue
         page = msgspec.json.decode(answer.body, type=_Page)
         copy.add(page.part.entries())
         if page.next_page is None:
             return copy
-        query = f"?page={segment(page.next_page)}"
+        page_name = page.next_page
 
 
 class RegistryReader:
@@ -111,9 +113,10 @@ class RegistryReader:
         """The subjects with their levels and all that they refer to. None: all, and the level of the registry."""
         subjects = list(filter(is_wanted, self._subjects()))
         for subject in subjects:
-            path = f"/subjects/{segment(subject)}/versions"
-            numbers = self._find(f"{path}?deleted=true", list[Number]) or ()
-            live = set(self._find(path, list[Number]) or ())  # second, or a version that is new would count as deleted
+            numbers = self._find(CALLS.list_subject_versions(subject, deleted=True), list[Number]) or ()
+            live = set(
+                self._find(CALLS.list_subject_versions(subject), list[Number]) or ()
+            )  # second, or a version that is new would count as deleted
             for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
         owners = [subject for subject in subjects if _fault_of_name(subject) is None]
@@ -158,17 +161,17 @@ class RegistryReader:
         return {subject: pair for subject, pair in levels.items() if pair[0] is not pair[1]}
 
     def _subjects(self) -> list[str]:
-        return list(self._get("/subjects?deleted=true", list[str]))
+        return list(self._get(CALLS.list_subjects(deleted=True), list[str]))
 
     def _version(self, subject: str, number: int) -> _Version:
-        version: _Version = self._get(f"/subjects/{segment(subject)}/versions/{number}?deleted=true", _Version)
+        version: _Version = self._get(CALLS.get_subject_version(subject, number, deleted=True), _Version)
         self._ids[subject, number] = version.id
         return version
 
     def _note_ids_of(self, subject: str) -> None:
         """A subject that the user may not read must not stop an import that does not want it."""
         try:
-            for number in self._get(f"/subjects/{segment(subject)}/versions?deleted=true", list[Number]):
+            for number in self._get(CALLS.list_subject_versions(subject, deleted=True), list[Number]):
                 self._version(subject, number)
         except RequestFailure as failure:
             if failure.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
@@ -211,7 +214,12 @@ class RegistryReader:
         return SubjectSettings(subject=subject, level=level, normalize=config.normalize)
 
     def _config(self, subject: str) -> _Config:
-        document = self._find(_path_of("/config", subject), dict[str, Any]) or {}
+        document = (
+            self._find(
+                CALLS.get_global_config() if subject == GLOBAL else CALLS.get_subject_config(subject), dict[str, Any]
+            )
+            or {}
+        )
         if names := unapplied_settings(document):
             self._unapplied_settings[subject] = names
         try:
@@ -222,28 +230,28 @@ class RegistryReader:
     def _mode(self, subject: str) -> str | None:
         """Modes are only named, so a registry that lacks them, or hides them from the user, is no reason to stop."""
         with suppress(RequestFailure):
-            answer: _Mode = self._get(_path_of("/mode", subject), _Mode)
+            answer: _Mode = self._get(
+                CALLS.get_global_mode() if subject == GLOBAL else CALLS.get_subject_mode(subject), _Mode
+            )
             return answer.mode
         return None
 
-    def _find(self, path: str, kind: Any) -> Any:
+    def _find(self, call: Call[object], kind: Any) -> Any:
         try:
-            return self._get(path, kind)
+            return self._get(call, kind)
         except RequestFailure as failure:
             if failure.status != HTTPStatus.NOT_FOUND:
                 raise
             return None
 
-    def _get(self, path: str, kind: Any) -> Any:
-        answer = self._client.request("GET", self._base + path, repeatable=True, attempt_s=ATTEMPT_S)
+    def _get(self, call: Call[object], kind: Any) -> Any:
+        answer = self._client.request(call._replace(target=self._base + call.target), attempt_s=ATTEMPT_S)
         try:
             return msgspec.json.decode(answer.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Failure(f"{self._client.server} does not answer {path} as a schema registry does: {error}") from None
-
-
-def _path_of(route: str, subject: str) -> str:
-    return route if subject == GLOBAL else f"{route}/{segment(subject)}"
+            raise Failure(
+                f"{self._client.server} does not answer {call.target} as a schema registry does: {error}"
+            ) from None
 
 
 def _fault_of_name(subject: str) -> str | None:
@@ -264,24 +272,19 @@ def read_schemas_of(client: HttpClient, topics: Collection[str]) -> RegistryCopy
 
 
 def read_highest_id(client: HttpClient) -> int:
-    answer = client.request("GET", f"{CLUSTER}/schemas:highest-id", repeatable=True, attempt_s=ATTEMPT_S)
-    return int(answer.document()["highest_id"])
+    return client.api.using(attempt_s=ATTEMPT_S).get_highest_schema_id()["highest_id"]
 
 
 def check_import(client: HttpClient, copy: RegistryCopy) -> None:
     """Raises RequestFailure if the cluster would refuse a part of the copy."""
-    _send_parts(client, copy, "?validate_only=true")
+    _send_parts(client, copy, validate_only=True)
 
 
 def import_copy(client: HttpClient, copy: RegistryCopy) -> int:
     """Call `check_import` first. Returns how many versions were new."""
-    return _send_parts(client, copy, "")
+    return _send_parts(client, copy, validate_only=None)
 
 
-def _send_parts(client: HttpClient, copy: RegistryCopy, query: str) -> int:
-    path, headers = f"{CLUSTER}/schemas:import{query}", {"Content-Type": "application/json"}
-    answers = (
-        client.request("POST", path, body=msgspec.json.encode(part), headers=headers, repeatable=True)
-        for part in parts_of(copy)
-    )
-    return sum(answer.document()["added_versions"] for answer in answers)
+def _send_parts(client: HttpClient, copy: RegistryCopy, *, validate_only: bool | None) -> int:
+    call = CALLS.import_schemas({}, validate_only=validate_only)
+    return sum(client.ask(call._replace(body=msgspec.json.encode(part)))["added_versions"] for part in parts_of(copy))

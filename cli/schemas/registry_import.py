@@ -39,7 +39,7 @@ def importable_copy(client: HttpClient, foreign: ForeignCopy) -> RegistryCopy:
 
 def _has_id(client: HttpClient, schema_id: int) -> bool:
     try:
-        client.get(f"/schemas/ids/{schema_id}")
+        client.api.get_schema_by_id(schema_id)
     except RequestFailure as failure:
         if failure.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
             raise

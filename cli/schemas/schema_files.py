@@ -3,12 +3,13 @@
 import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.api_types import RegisterSchemaRequest, SchemaReference
 from schemas.model import BUILT_IN_FILES, LATEST
 
 TYPES_BY_ENDING: Final = {".avsc": "AVRO", ".avro": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
@@ -18,7 +19,7 @@ _TOKEN: Final = re.compile(
 )
 """An import, or a comment or string in which there is none."""
 
-Body = dict[str, Any]
+Body = RegisterSchemaRequest
 Resolve = Callable[[str, Body], int]
 """Returns the version that a subject has for this schema."""
 
@@ -32,7 +33,7 @@ def read_text(file: Path) -> str:
         raise Failure(f"{file} is not text: save it in UTF-8") from None
 
 
-def parse_reference(text: str) -> Body:
+def parse_reference(text: str) -> SchemaReference:
     """`NAME=SUBJECT` or `NAME=SUBJECT:VERSION`."""
     name, _, rest = text.rpartition("=")
     subject, _, version = rest.rpartition(":")
@@ -44,7 +45,11 @@ def parse_reference(text: str) -> Body:
 
 
 def body_of(
-    file: Path, schema_type: str | None, references: Sequence[Body], folders: Sequence[Path], resolve: Resolve
+    file: Path,
+    schema_type: str | None,
+    references: Sequence[SchemaReference],
+    folders: Sequence[Path],
+    resolve: Resolve,
 ) -> Body:
     """`folders`: where imports are looked for, before the file's own folder and the current one."""
     kind = schema_type.upper() if schema_type else TYPES_BY_ENDING.get(file.suffix.lower())
@@ -52,7 +57,7 @@ def body_of(
         raise click.UsageError(f"{file} does not end in .avsc, .json or .proto: name its type with --type.")
     if kind != "PROTOBUF":
         return {"schema": read_text(file), "schemaType": kind, "references": list(references)}
-    known: dict[str, Body | None] = {reference["name"]: reference for reference in references}
+    known: dict[str, SchemaReference | None] = {reference["name"]: reference for reference in references}
 
     def load(one: Path) -> Body:
         text = read_text(one)
@@ -60,7 +65,7 @@ def body_of(
         own = [reference_to(name, one) for name in names if name not in BUILT_IN_FILES]
         return {"schema": text, "schemaType": kind, "references": own}
 
-    def reference_to(name: str, importer: Path) -> Body:
+    def reference_to(name: str, importer: Path) -> SchemaReference:
         if name not in known:
             known[name] = None
             found = next((path for one in (*folders, file.parent, Path()) if (path := one / name).is_file()), None)

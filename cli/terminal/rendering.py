@@ -32,7 +32,7 @@ class Column(NamedTuple):
     """
 
     heading: str
-    value: str | Callable[[Mapping[str, Any]], object]
+    value: str | Callable[[Any], object]
     wide: bool = False
     spare: int = 0
 

@@ -158,10 +158,10 @@ def test_an_interrupted_commit_is_repeated_at_the_end(cluster, monkeypatch):
     cluster.run("produce", "cut", stdin=b"a\nb\n")
     request, interruptions = HttpClient.request, [KeyboardInterrupt()]
 
-    def interrupted(client, method, path, **options):
-        if path.endswith("/offsets") and interruptions:
+    def interrupted(client, call, **options):
+        if call.target.endswith("/offsets") and interruptions:
             raise interruptions.pop()
-        return request(client, method, path, **options)
+        return request(client, call, **options)
 
     monkeypatch.setattr(HttpClient, "request", interrupted)
     (node,) = read_cluster(Path(cluster.environment["KRAFT_DATA_DIR"])).nodes
@@ -195,10 +195,10 @@ def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, 
     make(cluster, "since")
     request, refusals = HttpClient.request, [Failure("not now", ExitCode.UNAVAILABLE)]
 
-    def refused(client, method, path, **options):
-        if path.endswith("/offsets") and refusals:
+    def refused(client, call, **options):
+        if call.target.endswith("/offsets") and refusals:
             raise refusals.pop()
-        return request(client, method, path, **options)
+        return request(client, call, **options)
 
     monkeypatch.setattr(HttpClient, "request", refused)
     (node,) = read_cluster(Path(cluster.environment["KRAFT_DATA_DIR"])).nodes

@@ -68,7 +68,7 @@ def test_no_server_ends_with_5_and_a_hint(kraft):
 
 
 def test_a_node_that_accepts_a_request_without_answering_is_given_up_for_the_next(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("cli.client.http_client.READ_ATTEMPT_S", 2)
+    monkeypatch.setattr("kraft_log.core.retries.READ_ATTEMPT_S", 2)
     with socket.create_server(("127.0.0.1", 0)) as paused:
         ended = kraft("topic", "list", "-b", f"127.0.0.1:{paused.getsockname()[1]},{cluster.address}")
     assert 0 == ended.code
@@ -161,18 +161,18 @@ def test_a_read_is_repeated_when_the_connection_breaks(kraft, cluster):
 def test_a_write_is_never_repeated_when_the_connection_breaks(cluster):
     cluster.rules.append(lambda method, _: "drop" if method == "POST" else None)
     client = HttpClient([parse_server(cluster.address)], timeout_s=5)
-    client.get_list("/v3/clusters/-/topics")
+    client.api.list_topics()
     with pytest.raises(OutcomeUnknown, match="may have carried out"):
-        client.send("POST", "/v3/clusters/-/topics", {"topic_name": "a"})
+        client.api.create_topic({"topic_name": "a"})
     assert 1 == sum(method == "POST" for method, _ in cluster.requests)
 
 
 def test_a_connection_closed_while_idle_is_replaced(cluster):
     client = HttpClient([parse_server(cluster.address)], timeout_s=5)
-    client.get_list("/v3/clusters/-/topics")
-    assert client._connection is not None
-    client._connection.sock.shutdown(socket.SHUT_RDWR)
-    assert "a" == client.send("POST", "/v3/clusters/-/topics", {"topic_name": "a"})["topic_name"]
+    client.api.list_topics()
+    [[connection]] = client._runtime._idle.values()
+    connection.sock.shutdown(socket.SHUT_RDWR)
+    assert "a" == client.api.create_topic({"topic_name": "a"})["topic_name"]
     client.close()
 
 

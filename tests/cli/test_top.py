@@ -69,15 +69,15 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
     moment = itertools.count()
 
     class Client:
-        def get_list(self, _):
-            self.now = next(moment)
-            return [
-                {"consumer_group_id": name, "type": "CLASSIC", "state": "STABLE", "members_count": 1}
-                for name in ("busy", "stuck")
-            ]
+        api = property(lambda self: self)
 
-        def get(self, path):
-            lag = 100 * (self.now if "stuck" in path else self.now % 5)
+        def list_consumer_groups(self):
+            self.now = next(moment)
+            facts = {"type": "CLASSIC", "state": "STABLE", "members_count": 1}
+            return {"data": [{"consumer_group_id": name, **facts} for name in ("busy", "stuck")]}
+
+        def get_consumer_group_lag_summary(self, name):
+            lag = 100 * (self.now if name == "stuck" else self.now % 5)
             return {"max_lag": lag, "total_lag": lag, "max_lag_topic_name": "t", "max_lag_partition_id": 0}
 
     client = Client()

@@ -51,7 +51,7 @@ def test_internal_topics_are_hidden_unless_asked_for(kraft, cluster):
 )
 def test_times_and_sizes_of_settings_may_have_units(kraft, cluster, monkeypatch, typed, sent):
     seen = []
-    monkeypatch.setattr(HttpClient, "send", lambda *asked, **_: seen.append(asked[3]))
+    monkeypatch.setattr(HttpClient, "ask", lambda _, call: seen.append(json.loads(call.body)))
     cluster.add_topic("a", 1)
     assert 0 == kraft("topic", "config", "a", "-c", typed).code
     assert [{"name": sent.split("=")[0], "value": sent.split("=")[1], "operation": "SET"}] == seen[0]["data"]

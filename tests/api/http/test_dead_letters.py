@@ -1,6 +1,7 @@
 """Dead letters have reasons, and make their original records jobs again exactly once (Q1, Q6)."""
 
 import base64
+import json
 
 import aiohttp
 import msgspec
@@ -201,8 +202,8 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
     await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "earliest"})
     assert (0, {}, 0) == outcome(await retry(queue))
     assert 204 == (await nodes("DELETE", queue.path)).status
-    ((path, document),) = _queue_restores(queue.name, [(copy, 2)])
-    assert 204 == (await nodes("POST", path, json=document)).status
+    (call,) = _queue_restores(queue.name, [(copy, 2)])
+    assert 204 == (await nodes("POST", call.target, json=json.loads(call.body))).status
     assert (1, {}, 0) == outcome(await retry(queue))
     assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
 
@@ -284,7 +285,7 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
             assert 204 == (await api("DELETE", queue.path)).status
-        ((path, document),) = _queue_restores(queue.name, [(entry, 1)])
-        assert 204 == (await api("POST", path, json=document)).status
+        (call,) = _queue_restores(queue.name, [(entry, 1)])
+        assert 204 == (await api("POST", call.target, json=json.loads(call.body))).status
         assert (0, {0: "it has no seal"}, 1) == outcome(await retry(queue, node=1))
         assert (1, {}, 0) == outcome(await retry(queue, 0, node=1))

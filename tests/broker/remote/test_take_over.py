@@ -79,11 +79,11 @@ async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, mo
         before = await history(lost)
     files, send = files_in(folder), take_over._send
 
-    def send_or_fail(client, name, document):
-        if name == "adopt":
-            send(client, name, document)
-        if name == step and not document.get("validate_only"):
+    def send_or_fail(client, call):
+        answer = send(client, call) if call.target.endswith(":adopt") else None
+        if call.target.endswith(step) and b"validate_only" not in call.body:
             raise Failure("cut short")
+        return answer
 
     async with stored_site(tmp_path / "new", folder) as site:
         with monkeypatch.context() as patch:

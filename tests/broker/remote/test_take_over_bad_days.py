@@ -43,9 +43,9 @@ async def stay_well(site, kraft, folder):
 def interrupt_after(patch, step):
     send = take_over._send
 
-    def send_and_fail(client, name, document):
-        answer = send(client, name, document)
-        if name == step and not document.get("validate_only"):
+    def send_and_fail(client, call):
+        answer = send(client, call)
+        if call.target.endswith(step) and b"validate_only" not in call.body:
             raise Failure("killed")
         return answer
 

@@ -24,4 +24,4 @@ def fail_after(monkeypatch, owner, method, is_counted, count, error):
 
 def cut_off_after(monkeypatch, part_of_path, count):
     error = Failure("the network is gone", ExitCode.UNAVAILABLE)
-    fail_after(monkeypatch, HttpClient, "request", lambda _, __, path: part_of_path in path, count, error)
+    fail_after(monkeypatch, HttpClient, "request", lambda _, call: part_of_path in call.target, count, error)

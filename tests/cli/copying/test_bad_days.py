@@ -14,6 +14,7 @@ from archive.folder_store import FolderStore
 from archive.store import StoreError
 from broker.node import Node
 from cli.client.http_client import HttpClient
+from kraft_log.core.session import CALLS
 from tests.cli.copying.failures import cut_off_after, fail_after, files_in
 from tests.cli.copying.sites import records, running_site
 
@@ -177,10 +178,10 @@ async def test_a_topic_that_is_deleted_during_a_backup_is_left_out(kraft, source
         await source.create(name)
     request = HttpClient.request
 
-    def delete_first(client, method, path, **keywords):
-        if "/gone/" in path:
-            request(client, "DELETE", "/v3/clusters/-/topics/gone")
-        return request(client, method, path, **keywords)
+    def delete_first(client, call, **keywords):
+        if "/gone/" in call.target:
+            request(client, CALLS.delete_topic("gone"))
+        return request(client, call, **keywords)
 
     monkeypatch.setattr(HttpClient, "request", delete_first)
     assert ["t"] == json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["topics"]

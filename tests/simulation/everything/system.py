@@ -22,12 +22,12 @@ from api import served_node
 from api.http.atomic import transactional_ids
 from archive import opening
 from broker import steps
-from cli.client import http_client
 from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.loop_call_queue import settle
 from kraft.peers.transport import PeerTransport
 from kraft.threaded_quorum import ThreadedQuorum
+from kraft_log.core import blocking_runtime
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 
@@ -138,7 +138,7 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (served_node, "READY_POLL_S", 0.1),  # nodes wait for many seconds here, and each look costs time
             (transactional_ids, "POOL_SIZE", 1),  # each start asks the coordinators about all of them
             (socket, "create_connection", _connect),
-            (http_client, "_is_closed_by_peer", lambda used: used.sock is None or used.sock.is_closed_by_peer),
+            (blocking_runtime, "_is_closed_by_peer", lambda used: used.sock is None or used.sock.is_closed_by_peer),
             (aiohttp, "TCPConnector", _Connector),
             (opening, "FolderStore", lambda path: store_at(str(path))),
             # The metadata directories are real ones. No power cut reaches them, so a sync would only cost time.

@@ -1,0 +1,58 @@
+"""`kraft work --call`: replaces this process by an interpreter that has the application on its path, and not Kraft."""
+
+import json
+import os
+import sys
+import tempfile
+from typing import TYPE_CHECKING, NoReturn
+
+from cli.client.client_properties import certificates_in
+from cli.client.http_client import EXIT_CODES, HttpClient
+from cli.terminal.invocation import Invocation
+
+if TYPE_CHECKING:
+    from kraft_log.core.call_orders import Orders
+
+
+def become_worker(
+    invocation: Invocation,
+    client: HttpClient,
+    function: str,
+    topics: list[str],
+    group_id: str,
+    *,
+    slots: int,
+    drains: bool,
+) -> NoReturn:
+    """The new interpreter keeps the pid, so it gets the signals that are meant for the command."""
+    login, accesses = client.server.access.login, [server.access for server in client.servers]
+    files = {access.authority_file for access in accesses if access.authority_file is not None}
+    texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
+    orders: Orders = {
+        "function": function,
+        "topics": topics,
+        "group": group_id,
+        "concurrency": slots,
+        "drain": drains,
+        "quiet": invocation.quiet,
+        "servers": [server.url for server in client.servers],
+        "user": None if login is None else login.user,
+        "password": None if login is None else login.read_password(),
+        "authorities": certificates_in("".join(texts)),
+        "timeout_s": invocation.timeout_s,
+        "exit_codes": {str(status): int(code) for status, code in EXIT_CODES.items()},
+    }
+    # A `Client()` in the function finds the cluster that the options have chosen.
+    chosen = {
+        "KRAFT_BOOTSTRAP_SERVER": ",".join(orders["servers"]) if "bootstrap_servers" in invocation.typed else None,
+        "KRAFT_USER": invocation.user,
+        "KRAFT_PASSWORD_FILE": invocation.password_file,
+        "KRAFT_COMMAND_CONFIG": invocation.command_config,
+    }
+    environment = os.environ | {name: value for name, value in chosen.items() if value is not None}
+    with tempfile.TemporaryFile("w+") as file:  # it has no name, and only this user can read it
+        json.dump(orders, file)
+        file.seek(0)
+        os.set_inheritable(file.fileno(), True)  # noqa: FBT003 - the function takes no keyword
+        arguments = [sys.executable, "-P", "-m", "kraft_log._call_worker", str(file.fileno())]
+        os.execve(sys.executable, arguments, environment)  # noqa: S606 - this interpreter

@@ -1,0 +1,83 @@
+"""`kraft work --call` runs an application's function, also if the application has packages with Kraft's names."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+APPLICATION = """
+import os, sys, time
+import schemas
+from kraft_log import Client, Reject
+
+def blocking(job):
+    if job.text == "bad":
+        raise Reject("no address")
+    Client().send(job.topic + "-done", f"{schemas.OWNER} {os.getpid()}")
+
+async def awaited(job):
+    blocking(job)
+
+def held(job):
+    print("running", flush=True)
+    sys.stdin.readline()
+
+def without_arguments():
+    pass
+"""
+
+
+@pytest.fixture
+def work(tmp_path, kraft_cluster, topic):
+    for package, source in (("api", APPLICATION), ("schemas", "OWNER = 'application'"), ("broken", "import lacking")):
+        (tmp_path / package).mkdir()
+        (tmp_path / package / "__init__.py").write_text(source)
+    command = [Path(sys.executable).with_name("kraft"), "work", topic, "-g", topic, "-b", kraft_cluster.http_servers]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    return lambda *more: subprocess.Popen([*command, *more], cwd=tmp_path, env=environment, text=True, **pipes)
+
+
+@pytest.mark.parametrize("function", ["blocking", "awaited"])
+def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
+    kraft_client.create_topic(f"{topic}-done")
+    kraft_client.send_many(topic, ["a", "bad", "b"])
+    with work("--call", f"api:{function}", "-j", "2", "--drain") as worker:
+        errors = worker.communicate(timeout=60)[1]
+    assert (0, f"kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
+    assert [f"application {worker.pid}"] * 2 == [record.text for record in kraft_client.read(f"{topic}-done")]
+
+
+def test_a_signal_lets_the_running_job_finish(work, kraft_client, topic):
+    kraft_client.send_many(topic, ["a", "b"])
+    with work("--call", "api:held") as worker:
+        assert "running\n" == worker.stdout.readline()
+        worker.send_signal(signal.SIGTERM)
+        assert "waiting for running jobs" in worker.stderr.readline()
+        worker.communicate("\n", timeout=60)
+    assert (0, [1]) == (
+        worker.returncode,
+        [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]],
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("arguments", "code", "words"),
+    [
+        (["api.py"], 2, "module:function"),
+        (["api:blocking", "--", "true"], 2, "not both"),
+        (["nowhere.tasks:run"], 3, "no module nowhere"),
+        (["api:nothing"], 3, "api has no nothing"),
+        (["broken:run"], 1, "No module named 'lacking'"),
+        (["api:without_arguments"], 1, "takes one argument"),
+        (["api:blocking", "missing-topic"], 3, "does not exist"),
+    ],
+)
+def test_a_wrong_call_ends_before_any_job_is_taken(work, arguments, code, words):
+    with work("--call", *arguments) as worker:
+        errors = worker.communicate(timeout=60)[1]
+    assert (code, True) == (worker.returncode, words in errors), errors
