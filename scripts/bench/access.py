@@ -120,7 +120,7 @@ def add_users_listener(made: Cluster) -> Served:
 
 def _users_port(node: Node) -> int:
     with node.connect() as connection:
-        (broker,) = connection.get("/v3/clusters/-/brokers").json()["data"]
+        (broker,) = connection.client.api.list_brokers()["data"]
     return int(broker["listeners"]["USERS"]["port"])
 
 

@@ -138,8 +138,7 @@ def fill(made: Cluster, size_bytes: int) -> float:
 
 def log_end_offset(made: Cluster) -> int:
     with made.nodes[0].connect() as connection:
-        path = f"/v3/clusters/-/topics/{TOPIC}/partitions/0/offset"
-        return int(expect(connection.get(path), 200).json()["latest_offset"])
+        return connection.client.api.list_partition_offsets(TOPIC, 0)["latest_offset"]
 
 
 def drop_from_page_cache(directory: Path) -> int:

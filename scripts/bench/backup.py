@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from scripts.bench.nodes import KRAFT, Node, cluster
 from scripts.bench.raw_http import create_topic, expect, produce_batches
@@ -30,8 +30,8 @@ def fill(node: Node, topic: str, *, partitions: int, batches: int) -> int:
     size_bytes = 0
     with node.connect() as connection:
         create_topic(connection, topic, partitions=partitions, replication_factor=1)
-        producer = expect(connection.post("/v3/clusters/-/producers", {}), 200, 201).json()
-        stamp = {"producer_id": producer["producer_id"], "producer_epoch": producer["producer_epoch"]}
+        producer = connection.client.api.create_producer()
+        stamp: dict[str, Any] = {"producer_id": producer["producer_id"], "producer_epoch": producer["producer_epoch"]}
         for number in range(batches):
             batch = bytes(build_batch(records, base_sequence=number * RECORDS, **stamp))
             for partition in range(partitions):

@@ -138,7 +138,7 @@ def failover(made: Cluster, producer: SteadyProducer, *, rounds: int, session_ti
 def rebalance(made: Cluster) -> None:
     """Elect the preferred leaders, so that each round starts with the same ones."""
     with made.nodes[0].connect() as connection:
-        connection.post("/v3/clusters/-/partitions:elect-leaders", {"election": "PREFERRED"})
+        connection.client.api.elect_leaders({"election": "PREFERRED"})
 
 
 def write_bulk(bootstrap: str, size_bytes: int) -> float:

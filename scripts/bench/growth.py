@@ -19,7 +19,6 @@ from typing import Final
 
 from scripts.bench.failover import PARTITIONS, TOPIC, SteadyProducer, wait_in_sync
 from scripts.bench.nodes import KRAFT, Node, cluster
-from scripts.bench.raw_http import expect
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 
@@ -34,7 +33,7 @@ def growth(directory: str | None) -> dict[str, object]:
     with cluster(1, directory=directory) as made:
         (first,) = made.nodes
         with first.connect() as connection:
-            expect(connection.post("/v3/clusters/-/topics", {"topic_name": TOPIC, "partitions_count": PARTITIONS}), 201)
+            connection.client.create_topic(TOPIC, partitions=PARTITIONS)
         with SteadyProducer(f"127.0.0.1:{kafka_port(first.directory)}", per_s=200) as producer:
             time.sleep(2)
             began_s = time.perf_counter()
@@ -68,7 +67,7 @@ def handover(directory: str | None, rounds: int) -> dict[str, object]:
         for _ in range(rounds):
             time.sleep(1)
             with made.nodes[0].connect() as connection:
-                leader_id = connection.get("/v3/clusters/-/quorum").json()["leader_id"]
+                leader_id = connection.client.api.get_quorum()["leader_id"]
             leader = next(node for node in made.nodes if node.node_id == leader_id)
             made.signal(signal.SIGTERM, [leader])
             made.start()

@@ -10,7 +10,7 @@ import statistics
 import sys
 import threading
 import time
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from broker.metrics import BrokerCounts
 from logstore.log_answers import AppendResult
@@ -25,6 +25,9 @@ from wire.answer_errors import error_codes
 from wire.messages import ApiKey
 from wire.messages.produce import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
 from wire.schema import NO_UUID
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import OffsetToCommit
 
 PARTITIONS: Final = 2_000
 SCRAPES: Final = 30
@@ -45,9 +48,11 @@ LAGS_S_MAX: Final = 60
 
 def commit_all(node: Node) -> None:
     """Commit an offset in each partition, and wait until scrapes have the lags."""
-    offsets = [{"topic_name": f"many-{n // 100}", "partition_id": n % 100, "offset": 0} for n in range(PARTITIONS)]
+    offsets: list[OffsetToCommit] = [
+        {"topic_name": f"many-{n // 100}", "partition_id": n % 100, "offset": 0} for n in range(PARTITIONS)
+    ]
     with node.connect() as connection:
-        expect(connection.post("/v3/clusters/-/consumer-groups/bench/offsets:commit", {"offsets": offsets}), 200)
+        connection.client.api.commit_consumer_group_offsets("bench", {"offsets": offsets})
         deadline_s = time.monotonic() + LAGS_S_MAX
         while bytes(connection.ask(PLAIN).body).count(b"\nkafka_consumergroup_lag{") < PARTITIONS:
             if time.monotonic() > deadline_s:

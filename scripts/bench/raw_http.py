@@ -1,12 +1,14 @@
 """A minimal HTTP client: a socket, requests encoded beforehand, Content-Length.
 
-On two cores the client takes CPU time from the broker that it measures.
+On two cores the client takes CPU time from the broker that it measures. Set-up goes through `Connection.client`.
 """
 
 import json
 import socket
 from types import TracebackType
 from typing import Any, NamedTuple, Self
+
+from kraft_log import Client
 
 RECEIVE_BYTES = 1 << 20
 TIMEOUT_S = 60
@@ -45,6 +47,8 @@ class Connection:
     """A keep-alive connection."""
 
     def __init__(self, host: str, port: int) -> None:
+        self.client = Client(f"{host}:{port}", timeout_s=TIMEOUT_S)
+        """For requests that are not measured; it connects at its first use."""
         self._socket = socket.create_connection((host, port), timeout=TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._buffer = bytearray(RECEIVE_BYTES)
@@ -58,6 +62,7 @@ class Connection:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._socket.close()
+        self.client.close()
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -111,13 +116,8 @@ def expect(response: Response, *statuses: int) -> Response:
 def create_topic(
     connection: Connection, name: str, partitions: int = 1, replication_factor: int = 1, **configs: str
 ) -> None:
-    document = {
-        "topic_name": name,
-        "partitions_count": partitions,
-        "replication_factor": replication_factor,
-        "configs": [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()],
-    }
-    expect(connection.post("/v3/clusters/-/topics", document), 201)
+    settings = {key.replace("_", "."): value for key, value in configs.items()}
+    connection.client.create_topic(name, partitions=partitions, replicas=replication_factor, configs=settings)
 
 
 RECORD_BATCH = "application/vnd.kafka.recordbatch"

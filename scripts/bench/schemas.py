@@ -50,7 +50,7 @@ def fill(connection: Connection, versions: int) -> None:
         copy.schemas.append(StoredSchema(schema_id=number + 1, source=source))
         copy.versions.append(StoredVersion(subject=f"t{subject}-value", version=version + 1, schema_id=number + 1))
     for part in parts_of(copy):
-        expect(connection.post("/v3/clusters/-/schemas:import", msgspec.to_builtins(part)), 200)
+        connection.client.api.import_schemas(msgspec.to_builtins(part))
 
 
 def registration(connection: Connection, versions: int) -> Row:

@@ -2,7 +2,7 @@
 
 Warm start: the cluster was stopped before, and Python's files are in the page cache. "spawn to ready" is the time from
 the start of the process to `/readyz` 200, "kraft up" that of the command. "In a test" is the time from asking for a new
-cluster (`kraft_bundle.testing`) to the first accepted record. Medians of `--rounds`.
+cluster (`kraft_log.testing`) to the first accepted record. Medians of `--rounds`.
 """
 
 import statistics
@@ -11,8 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kraft_bundle.testing import cluster as cluster_for_tests
-
+from kraft_log.testing import cluster as cluster_for_tests
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
 from scripts.bench.raw_http import Connection, create_topic, encode_request, expect
 from scripts.bench.report import bound, parser, show

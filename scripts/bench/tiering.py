@@ -13,17 +13,20 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from scripts.bench.backup import fill, peak_mib
 from scripts.bench.kafka_producer import KafkaConnection, Leaders, check, produce_for, produce_request
 from scripts.bench.nodes import KRAFT, Node, cluster
-from scripts.bench.raw_http import create_topic, expect
+from scripts.bench.raw_http import create_topic
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from wire.record_batch import build_batch, iterate_batches
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import AlteredConfig
 
 MB_PER_S_MIN: Final = 100
 WRITES_SHARE_MIN: Final = 0.75
@@ -92,9 +95,9 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
     def upload() -> int:
         with node.connect() as connection:
             changes = {"remote.storage.enable": "true", "local.retention.bytes": "0"}
-            data = [{"name": name, "value": value} for name, value in changes.items()]
-            expect(connection.post(f"{CLUSTER}/topics/large/configs:alter", {"data": data}), 200, 204)
-            expect(connection.post(f"{CLUSTER}/remote-storage/checkpoints", {}), 200)
+            data: list[AlteredConfig] = [{"name": name, "value": value} for name, value in changes.items()]
+            connection.client.api.update_topic_config_batch("large", {"data": data})
+            connection.client.api.create_checkpoint()
         return count * PARTITIONS * len(batch)
 
     def read_apart(number: int) -> int:

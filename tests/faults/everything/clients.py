@@ -3,6 +3,7 @@
 They note what they see in the common evidence. An object runs once: to start an application again, create another.
 """
 
+import asyncio
 import contextlib
 import functools
 import itertools
@@ -16,6 +17,7 @@ from typing import Any
 
 import confluent_kafka
 
+import kraft_log
 from tests.faults.client import Client, DoubtfulError, NotSentError
 from tests.faults.client_threads import ClientThreads
 from tests.faults.everything import records
@@ -108,12 +110,12 @@ class Shared:
 
 
 class Writers(ClientThreads):
-    """Two idempotent producers, two transactional applications, and a client that registers schemas."""
+    """Four idempotent producers, two transactional applications, and a client that registers schemas."""
 
     def __init__(self, shared: Shared, chance: random.Random) -> None:
         super().__init__(chance)
         self._shared = shared
-        for work in (self._http, self._librdkafka, self._register):
+        for work in (self._http, self._librdkafka, self._python, self._python_async, self._register):
             self._begin(work, 1)
         self._begin(self._pipeline, len(PIPELINES))
 
@@ -170,6 +172,42 @@ class Writers(ClientThreads):
 
         key, value = self._shared.serialize(topic, texts[0])
         producer.produce(topic, value, key, partition=partition, on_delivery=note)
+
+    def _python(self, _: str, chance: random.Random) -> None:
+        with kraft_log.Client(_http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
+            while not self._stopping.wait(THINK_S):
+                with self._python_send("python", chance) as (arguments, receipts):
+                    receipts.append(kraft.send(**arguments))
+
+    def _python_async(self, _: str, chance: random.Random) -> None:
+        """Several sends at a time, so that some share a request."""
+
+        async def send(kraft: kraft_log.AsyncClient) -> None:
+            with self._python_send("python-async", chance) as (arguments, receipts):
+                receipts.append(await kraft.send(**arguments))
+
+        async def send_all() -> None:
+            async with kraft_log.AsyncClient(_http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
+                while not await asyncio.to_thread(self._stopping.wait, 2 * THINK_S):
+                    await asyncio.gather(*(send(kraft) for _ in range(3)))
+
+        asyncio.run(send_all())
+
+    @contextlib.contextmanager
+    def _python_send(self, writer: str, chance: random.Random) -> Iterator[tuple[dict[str, Any], list[Any]]]:
+        """Yield the arguments of a send and a list for its receipt. The checker holds the client to its errors."""
+        topic, partition, texts = chance.choice(TOPICS), chance.randrange(PARTITIONS), self._shared.new_texts(writer, 1)
+        key, value = self._shared.serialize(topic, texts[0])
+        began_s, outcome, receipts = time.monotonic(), Outcome.ACKNOWLEDGED, []
+        try:
+            yield {"topic": topic, "value": value, "key": key, "partition": partition}, receipts
+        except kraft_log.KraftError as error:
+            outcome = Outcome.UNKNOWN if isinstance(error, kraft_log.OutcomeUnknown) else Outcome.REFUSED
+        self._shared.evidence.counts[f"sends of {writer} {outcome.name.lower()}"] += 1
+        offsets = tuple(receipt.offset for receipt in receipts if receipt.offset >= 0)
+        self._shared.evidence.sends.append(
+            Send(f"{topic}-{partition}", texts, began_s, time.monotonic(), outcome, offsets)
+        )
 
     def _register(self, _: str, chance: random.Random) -> None:
         while not self._stopping.wait(REGISTRATION_PAUSE_S):
@@ -292,6 +330,10 @@ class Queue(QueueWorkers):
             partition = f"{record['topic_name']}-{record['partition_id']}"
             self._shared.note_delivery(QUEUE, partition, record["offset"], records.text_in(record))
         return acquired
+
+
+def _http_servers(shared: Shared) -> list[str]:
+    return [f"{node.host}:{node.port}" for node in shared.nodes]
 
 
 def _connection(shared: Shared) -> dict[str, Any]:

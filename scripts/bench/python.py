@@ -1,0 +1,172 @@
+"""The Python client beside aiokafka on the same node, its worker beside Celery with Redis, and its import.
+
+Celery is measured if `--celery` names a Python that has celery and redis, and redis-server is on the PATH.
+"""
+
+import asyncio
+import os
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+
+from kraft_log import AsyncClient, Client, Job
+from scripts.bench.nodes import cluster
+from scripts.bench.replication import kafka_port
+from scripts.bench.report import bound, parser, show
+
+VALUE: Final = b"x" * 100
+SENDERS: Final = 64
+SENDS: Final = 20_000
+BULK: Final = 200_000
+JOBS: Final = 10_000
+CELERY_JOBS: Final = 2_000
+SLOTS: Final = 32
+CELERY_APP: Final = """
+import itertools, os, sys, time
+from celery import Celery
+app, numbers, began = Celery("jobs", broker=os.environ["BROKER"]), itertools.count(1), []
+@app.task(name="nothing", acks_late=True, ignore_result=True)
+def nothing(value):
+    began.append(time.perf_counter())
+    if next(numbers) == int(os.environ["JOBS"]):
+        os.write(1, f"{len(began) / (began[-1] - began[0])}\\n".encode())
+        os._exit(0)
+for _ in range(int(os.environ["JOBS"])):
+    nothing.delay("x" * 100)
+app.worker_main(["--quiet", "worker", "--pool=threads", "-c", sys.argv[1], "--without-mingle", "--without-gossip"])
+"""
+
+
+async def rate(count: int, work: Awaitable[object]) -> float:
+    began_s = time.perf_counter()
+    await work
+    return count / (time.perf_counter() - began_s)
+
+
+async def send_from_many(send: Callable[[], Awaitable[object]]) -> None:
+    async def sender() -> None:
+        for _ in range(SENDS // SENDERS):
+            await send()
+
+    await asyncio.gather(*(sender() for _ in range(SENDERS)))
+
+
+async def read_ours(kraft: AsyncClient, topic: str) -> None:
+    assert BULK == sum([len(record.value or b"") async for record in kraft.read(topic)]) // len(VALUE)
+
+
+async def read_theirs(consumer: AIOKafkaConsumer) -> None:
+    """`getmany` is aiokafka's faster way."""
+    left = BULK * len(VALUE)
+    while left:
+        for records in (await consumer.getmany(timeout_ms=1000)).values():
+            left -= sum(len(record.value) for record in records)
+
+
+async def one_round(address: str, kafka: str, number: int) -> dict[str, float]:
+    single, bulk = f"single-{number}", f"bulk-{number}"
+    async with (
+        AsyncClient(address) as kraft,
+        AIOKafkaProducer(bootstrap_servers=kafka, acks="all", enable_idempotence=True) as producer,
+        AIOKafkaConsumer(bootstrap_servers=kafka, auto_offset_reset="earliest") as consumer,
+    ):
+        for topic in (single, bulk):
+            await kraft.create_topic(topic, partitions=1)
+        await kraft.send(single, VALUE)
+        await producer.send_and_wait(single, VALUE)
+        rates = {
+            "their send": await rate(SENDS, send_from_many(lambda: producer.send_and_wait(single, VALUE))),
+            "send": await rate(SENDS, send_from_many(lambda: kraft.send(single, VALUE))),
+            "send_many": await rate(BULK, kraft.send_many(bulk, (VALUE for _ in range(BULK)))),
+            "read": await rate(BULK, read_ours(kraft, bulk)),
+        }
+        consumer.assign([TopicPartition(bulk, 0)])
+        return rates | {"their read": await rate(BULK, read_theirs(consumer))}
+
+
+def jobs_a_second(address: str) -> float:
+    began: list[float] = []
+
+    def nothing(_: Job) -> None:
+        began.append(time.perf_counter())
+
+    with Client(address) as kraft:
+        kraft.create_topic("jobs", partitions=1)
+        kraft.send_many("jobs", [VALUE] * JOBS)
+        kraft.work("jobs", nothing, group="workers", concurrency=SLOTS, drain=True)
+    return len(began) / (began[-1] - began[0])
+
+
+def celery_jobs_a_second(python: str | None) -> float | None:
+    if python is None or shutil.which("redis-server") is None:
+        return None
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "jobs.py").write_text(CELERY_APP, encoding="utf-8")
+        redis = subprocess.Popen(
+            ["redis-server", "--bind", "127.0.0.1", "--port", str(port)], cwd=folder, stdout=subprocess.DEVNULL
+        )
+        try:
+            environment = os.environ | {"BROKER": f"redis://127.0.0.1:{port}", "JOBS": str(CELERY_JOBS)}
+            command = [python, "jobs.py", str(SLOTS)]
+            ended = subprocess.run(
+                command, cwd=folder, env=environment, capture_output=True, text=True, timeout=90, check=True
+            )
+        finally:
+            redis.kill()
+            redis.wait()
+    return float(ended.stdout.split()[-1])
+
+
+def import_ms() -> float:
+    program = "import time; at = time.perf_counter(); from kraft_log import Client; print(time.perf_counter() - at)"
+    runs = [subprocess.run([sys.executable, "-c", program], capture_output=True, check=True) for _ in range(7)]
+    return 1000 * statistics.median(float(run.stdout) for run in runs)
+
+
+def main() -> None:
+    options = parser(__doc__ or "")
+    options.add_argument("--rounds", type=int, default=3)
+    options.add_argument("--celery", metavar="PYTHON")
+    chosen = options.parse_args()
+    with cluster(1, directory=chosen.directory) as made:
+        address, kafka = f"127.0.0.1:{made.nodes[0].port}", f"127.0.0.1:{kafka_port(made.nodes[0].directory)}"
+        rounds = [asyncio.run(one_round(address, kafka, number)) for number in range(chosen.rounds)]
+        jobs = jobs_a_second(address)
+    rates = {name: statistics.median(rates[name] for rates in rounds) for name in rounds[0]}
+    rows = [
+        {
+            "what": what,
+            "a second": ours,
+            "theirs": theirs,
+            "ratio": theirs and ours / theirs,
+            "bound": theirs and bound(ours / theirs, at_least=least),
+        }
+        for what, ours, theirs, least in (
+            (f"send from {SENDERS} coroutines, to aiokafka", rates["send"], rates["their send"], 0.8),
+            ("send_many, to the same", rates["send_many"], rates["their send"], 2),
+            ("read, to aiokafka's consumer", rates["read"], rates["their read"], 0.4),
+            (f"jobs, {SLOTS} at a time, to Celery with Redis", jobs, celery_jobs_a_second(chosen.celery), 3),
+        )
+    ]
+    show("the Python client", rows, as_json=chosen.json)
+    milliseconds = import_ms()
+    show(
+        "from kraft_log import Client",
+        [{"ms": milliseconds, "bound": bound(milliseconds, at_most=50)}],
+        as_json=chosen.json,
+    )
+
+
+if __name__ == "__main__":
+    main()
