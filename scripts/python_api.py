@@ -40,7 +40,7 @@ ROUTES_HEAD: Final = f'''"""A method for each route, which builds its call.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 from kraft_log.core.calls import Call, build, route, segment
 

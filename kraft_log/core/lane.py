@@ -8,7 +8,6 @@ that the doubtful records can't be written after later ones, and no later ones a
 from __future__ import annotations
 
 import base64
-import copy
 import threading
 import time
 from collections import deque
@@ -164,7 +163,7 @@ class Lane:
                 self._is_spent = True
                 for parcel in parcels:
                     if parcel.error is None and parcel.written_count < len(parcel.rows):
-                        parcel.error = _own_copy(error)
+                        parcel.error = own_copy(error)
             for parcel in parcels:
                 parcel.ended.set()
 
@@ -207,7 +206,7 @@ class Lane:
             )
         except KraftError as error:
             for parcel in parcels:
-                parcel.error = _own_copy(error)
+                parcel.error = own_copy(error)
             return
         for (parcel, row), result in zip(owned, answer["results"], strict=True):
             if "data" in result:
@@ -226,7 +225,7 @@ class Lane:
         except KraftError as error:
             if not isinstance(error, Refused) or error.status not in _ABOUT_RECORDS:
                 for parcel in parcels:
-                    _fail(parcel, _own_copy(error), len(parcel.rows))
+                    _fail(parcel, own_copy(error), len(parcel.rows))
                 return
         else:
             for parcel in parcels:
@@ -296,10 +295,10 @@ def _fail(parcel: Parcel, error: BaseException, count: int) -> None:
     parcel.doubtful_count = count if isinstance(error, OutcomeUnknown) else 0
 
 
-def _own_copy(error: BaseException) -> BaseException:
+def own_copy(error: BaseException) -> BaseException:
     """Each caller raises an error of its own, since a traceback and a progress are added to it."""
     if not isinstance(error, KraftError):
         return error
-    own = copy.copy(error)
-    own.__cause__ = error.__cause__
+    own = type(error)(str(error), error.status, error.details)
+    own.retry_after_s, own.__cause__ = error.retry_after_s, error.__cause__
     return own

@@ -5,14 +5,15 @@ Invariant: concurrent sends reach their lanes in the order in which they began, 
 
 from __future__ import annotations
 
-import random
+import os
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.lane import REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX, Identities, Lane, Parcel, Row
+from kraft_log.core.lane import REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX, Identities, Lane, Parcel, Row, own_copy
 from kraft_log.core.partitions import partition_for_key
+from kraft_log.core.runtime import Background
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
 from kraft_log.records import Message, Receipt, to_bytes, to_document, to_headers
 
@@ -37,13 +38,13 @@ def to_row(message: Message, *, schema: bool) -> Row:
 class _Topic:
     def __init__(self, session: Session, identities: Identities, name: str) -> None:
         self.name = name
-        self.look_up = session.runtime.lock()
-        self.looking_up: list[object] = []
-        """An entry for each send that holds or waits for `look_up`."""
+        self.look_up: Background[int] | None = None
+        self.waiters: list[None] = []
+        """An entry for each send that waits for the topic's size."""
         self.lanes: dict[int, Lane] = {}
         self._session = session
         self._identities = identities
-        self._turn = random.randrange(2**16)  # noqa: S311 - so that short programs do not all write to partition 0
+        self._turn = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
 
     def lane(self, partition: int) -> Lane:
         lanes = self.lanes
@@ -75,7 +76,7 @@ class Producer:
         """See `Client.send`."""
         row, deadline_s = to_row(message, schema=schema), time.monotonic() + self._session.timeout_s
         topic = self._topic(name)
-        count = await self._size(topic, deadline_s)
+        count = await self._size(topic)
         partition = message.partition
         if partition is None:
             partition = topic.any_partition(count) if row.key is None else partition_for_key(row.key, count)
@@ -118,7 +119,7 @@ class Producer:
     ) -> list[tuple[Parcel, list[int]]]:
         """Write to all partitions at once; returns each parcel with the indexes of its rows."""
         deadline_s = time.monotonic() + self._session.timeout_s
-        count = await self._size(topic, deadline_s)
+        count = await self._size(topic)
         keyless = topic.any_partition(count)
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
@@ -140,26 +141,32 @@ class Producer:
     async def wait_until_idle(self) -> None:
         """Wait until every send that has begun has its outcome."""
         for topic in list(self._topics.values()):
-            async with topic.look_up:
-                lanes = list(topic.lanes.values())
-            for lane in lanes:
+            while topic.waiters:
+                await self._session.runtime.sleep(0.001)
+            for lane in list(topic.lanes.values()):
                 await lane.wait_until_idle()
 
     def _topic(self, name: str) -> _Topic:
         return self._topics.get(name) or self._topics.setdefault(name, _Topic(self._session, self._identities, name))
 
-    async def _size(self, topic: _Topic, deadline_s: float) -> int:
-        if not topic.looking_up and (count := self._session.known_size(topic.name)) is not None:
+    async def _size(self, topic: _Topic) -> int:
+        """All waiters go on in one turn of the event loop, in their order. With a lock, each would send alone."""
+        session = self._session
+        if (count := session.known_size(topic.name)) is not None and not topic.waiters:
             return count
-        topic.looking_up.append(None)
+        topic.waiters.append(None)
         try:
-            async with topic.look_up:
-                left_s = deadline_s - time.monotonic()
-                if left_s <= 0:
-                    raise Unavailable(f"no node has described topic {topic.name!r} in time")
-                return await self._session.size(topic.name, timeout_s=left_s)
+            if count is not None:
+                await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
+                return count
+            look_up = topic.look_up
+            if look_up is None or look_up.ended.is_set():
+                look_up = topic.look_up = Background(session.runtime, session.size(topic.name))
+            return await look_up.result()
+        except KraftError as error:
+            raise own_copy(error) from error.__cause__
         finally:
-            topic.looking_up.pop()
+            topic.waiters.pop()
 
     def _add(self, lane: Lane, rows: list[Row], size: int, deadline_s: float, *, schema: bool) -> Parcel:
         parcel = Parcel(rows, size, deadline_s, schema, self._session.runtime.signal())

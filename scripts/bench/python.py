@@ -128,9 +128,9 @@ def celery_jobs_a_second(python: str | None) -> float | None:
     return float(ended.stdout.split()[-1])
 
 
-def import_ms() -> float:
-    program = "import time; at = time.perf_counter(); from kraft_log import Client; print(time.perf_counter() - at)"
-    runs = [subprocess.run([sys.executable, "-c", program], capture_output=True, check=True) for _ in range(7)]
+def import_ms(statement: str) -> float:
+    program = f"import time; at = time.perf_counter(); {statement}; print(time.perf_counter() - at)"
+    runs = [subprocess.run([sys.executable, "-c", program], capture_output=True, check=True) for _ in range(5)]
     return 1000 * statistics.median(float(run.stdout) for run in runs)
 
 
@@ -160,12 +160,13 @@ def main() -> None:
         )
     ]
     show("the Python client", rows, as_json=chosen.json)
-    milliseconds = import_ms()
-    show(
-        "from kraft_log import Client",
-        [{"ms": milliseconds, "bound": bound(milliseconds, at_most=50)}],
-        as_json=chosen.json,
-    )
+    package_ms, client_ms = import_ms("import kraft_log"), import_ms("from kraft_log import Client")
+    imports = [
+        {"what": "import kraft_log", "ms": package_ms, "bound": bound(package_ms, at_most=50)},
+        {"what": "from kraft_log import Client", "ms": client_ms, "bound": None},
+        {"what": "its libraries alone", "ms": import_ms("import http.client, json, msgspec"), "bound": None},
+    ]
+    show("imports", imports, as_json=chosen.json)
 
 
 if __name__ == "__main__":

@@ -98,7 +98,7 @@ def test_mypy_accepts_the_examples_and_sees_the_clients_types(application):
     )
     (application.folder / "misspelt.py").write_text(
         "from kraft_log import Client\n"
-        "Client().api.get_topic('a')['partition_count']  # type: ignore[typeddict-item]  # unused is an error\n"
+        "Client().api.get_topic('a')['partition_count']  # type: ignore[misc]  # unused is an error\n"
     )
     assert "no issues" in application.run("python", "-m", "mypy", ".")
 

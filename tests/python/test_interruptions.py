@@ -61,6 +61,16 @@ async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_nev
     assert all(number == stored[send.result().offset] for number, send in enumerate(sends) if not send.cancelled())
 
 
+async def test_tasks_that_begin_together_share_every_request(proxy, topic):
+    async def send_some():
+        for number in range(5):
+            await kraft.send(topic, number)
+
+    async with AsyncClient(proxy.address) as kraft:
+        await asyncio.gather(*(send_some() for _ in range(64)))
+    assert 5 == sum("/records" in request for request in proxy.requests)
+
+
 async def test_a_cancelled_wait_for_a_record_loses_none(kraft_cluster, topic):
     async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as consumer:
         for records in (consumer, kraft.read(topic, follow=True)):

@@ -8,11 +8,13 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
+from cli.security.authority import Authority
 from kraft_log import Refused, Unavailable
 from tests.cli.real_cluster import SecureCluster
 from tests.python.both_clients import values
 
 ISSUER_KEY = ec.generate_private_key(ec.SECP256R1())
+CLIENTS_AUTHORITY = Authority.create("clients")
 PASSWORD = 'a "quoted" \\ pass=word, grüße 🔑'
 
 
@@ -22,6 +24,8 @@ def cluster(tmp_path_factory):
     keys = cluster.folder / "keys.json"
     keys.write_text(json.dumps({"keys": [ECAlgorithm.to_jwk(ISSUER_KEY.public_key(), as_dict=True) | {"kid": "a"}]}))
     logins = ("--set", f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}", "--set", "http.ssl.client.auth=requested")
+    (cluster.folder / "clients.pem").write_bytes(CLIENTS_AUTHORITY.certificate)
+    logins += ("--set", f"http.ssl.authorities={cluster.folder / 'clients.pem'}")
     cluster.run("up", "--secure", "--host", "localhost", "--any-port", "-q", *logins)
     yield cluster
     cluster.run("down", "--timeout", "20")
@@ -77,12 +81,13 @@ def test_a_wrong_login_or_authority_fails_at_once_and_shows_no_secret(as_user, c
         connect(f"localhost:{cluster.nodes[0]['http_port']}").api.list_topics()
 
 
-def test_a_token_or_a_certificate_is_a_login_too(as_user, cluster):
+def test_a_token_or_a_certificate_is_a_login_too(as_user, tmp_path):
     name, connect = as_user
     token = jwt.encode({"sub": name, "exp": time.time() + 600}, ISSUER_KEY, "ES256", {"kid": "a"})
     assert 0 == connect(user=None, password=None, token=lambda: token).send(name, "a").offset
-    node = cluster.folder / "kraft-data/node-1"
-    certified = connect(user=None, password=None, certificate=(node / "certificate.pem", node / "certificate.key"))
+    signed = CLIENTS_AUTHORITY.certify_node(7, ["application"])
+    (tmp_path / "own.pem").write_bytes(signed.chain + signed.key)
+    certified = connect(user=None, password=None, certificate=tmp_path / "own.pem")
     assert certified.api.list_brokers()["data"]
     with pytest.raises(Refused) as anonymous:
         connect(user=None, password=None).api.list_brokers()

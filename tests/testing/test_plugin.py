@@ -186,7 +186,9 @@ def test_without_a_test_that_uses_it_nothing_is_imported():
         "assert path == sys.path\n"
     )
     output = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True).stdout
-    assert ["kraft_bundle kraft_bundle.pytest_plugin", "kraft_bundle"] == output.splitlines()
+    of_plugin, of_testing = output.splitlines()
+    assert "kraft_bundle kraft_bundle.pytest_plugin" == of_plugin
+    assert {"kraft_bundle", "kraft_log", "msgspec"} == {*of_testing.split()} - {"typing_extensions"}
 
 
 @pytest.mark.long
