@@ -5,7 +5,7 @@ Invariants
   (Raft thesis 9.6). So a voter that was disconnected does not depose the leader when it returns.
 - A voter ignores candidates for the minimum election timeout after contact with a leader, and so does a leader in
   contact with a majority (thesis 4.2.3). The exception is a leader with the sign of death (peers/deaths.py). A false
-  sign at a minority deposes no leader, because the other voters still refuse the pre-vote (L3).
+  sign at a minority deposes no leader, because the other voters still refuse the pre-vote (S24, L3).
 - A candidate counts a vote once per term, and only that of a voter of its own set with that set's directory. Only such
   a voter campaigns.
 - V6: once the voters are in the log, a node votes whatever its own set says, which may be older than the candidate's.

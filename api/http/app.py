@@ -14,7 +14,7 @@ from aiohttp import web
 
 from api.http.access.cross_origin import allow_origins
 from api.http.access.login import quiet_challenge
-from api.http.atomic.calls import serve_calls
+from api.http.atomic.serving import serve_calls
 from api.http.atomic.transactional_ids import TRANSACTIONAL_IDS, TransactionalIds
 from api.http.consumers.instances import INSTANCES, Instances
 from api.http.groups.lag_history import LAG_HISTORY, LagHistory

@@ -7,8 +7,8 @@ also in the middle of a write and right after a vote; processes killed, whose un
 disks that fail to sync or are full; voters that lose their disk; two candidates of one term whose voters forget;
 compaction all the time; voter lists of 1, 3 and 5. With a negative seed the voters go into the log, and are added,
 removed and moved all the while, leaders resign, and nodes see signs of death: true ones, and false ones from links that
-reject in one direction or in both. While it runs: one leader per term, one command per index, on all nodes; a barrier
-sees what was acknowledged before it; no node stops but by its disk. After healing: AcknowledgedSurvives.
+reject in one direction or in both (S24). While it runs: one leader per term, one command per index, on all nodes; a
+barrier sees what was acknowledged before it; no node stops but by its disk. After healing: AcknowledgedSurvives.
 """
 
 import random

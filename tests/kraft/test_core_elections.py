@@ -1,4 +1,4 @@
-"""Elections: candidates, votes, and voters that must not depose a leader."""
+"""Elections: candidates, votes, and voters that must not depose a leader, also by a false sign (S24, L3)."""
 
 from functools import partial
 from uuid import UUID

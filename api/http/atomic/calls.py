@@ -1,18 +1,11 @@
-"""The calls with which a node takes part in the atomic batches of all nodes.
+"""The call with which an atomic batch commits a consumer's offsets at the coordinator of its group."""
 
-Every node serves them from its start, so this module imports the rest of the package only when a call needs it.
-"""
-
-from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field
 
-from api.http.consumers.instances import Instances
 from api.http.protocol.fields import OffsetField, PartitionField
-from api.http.routing.context import Context
 from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
-from broker.appends.transaction_calls import AppendInTransaction, AwaitStable, append_in_transaction, await_stable
 from broker.calls.messages import BrokerCall
 from broker.producer import Producer
 
@@ -57,17 +50,3 @@ class CommitConsumed(BrokerCall[OffsetsRefusal | None], frozen=True):
     producer: Producer
     principal: str
     offsets: ConsumedOffsets
-
-
-def serve_calls(context: Context, instances: Instances) -> None:
-    """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
-    serve = context.node.calls.incoming.serve
-    serve(AppendInTransaction, partial(append_in_transaction, context.node, context.in_flight))
-    serve(AwaitStable, partial(await_stable, context.node))
-    serve(CommitConsumed, partial(_commit_consumed, context, instances))
-
-
-async def _commit_consumed(context: Context, instances: Instances, asked: CommitConsumed) -> OffsetsRefusal | None:
-    from api.http.atomic.offsets import commit_consumed  # noqa: PLC0415 - see the module's docstring
-
-    return await commit_consumed(context, instances, asked)
