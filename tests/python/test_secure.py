@@ -83,7 +83,7 @@ def test_a_wrong_login_or_authority_fails_at_once_and_shows_no_secret(as_user, c
 
 def test_a_token_or_a_certificate_is_a_login_too(as_user, tmp_path):
     name, connect = as_user
-    token = jwt.encode({"sub": name, "exp": time.time() + 600}, ISSUER_KEY, "ES256", {"kid": "a"})
+    token = jwt.encode({"sub": name, "iat": time.time(), "exp": time.time() + 600}, ISSUER_KEY, "ES256", {"kid": "a"})
     assert 0 == connect(user=None, password=None, token=lambda: token).send(name, "a").offset
     signed = CLIENTS_AUTHORITY.certify_node(7, ["application"])
     (tmp_path / "own.pem").write_bytes(signed.chain + signed.key)
