@@ -55,6 +55,9 @@ class Machine:
     place_of: Callable[[NodeConfig], Place] = NodePlace
     threads: Callable[[int, str], Executor] = _threads
     job_threads: Callable[[int, str], JobRunner] = JobThreads
+    has_kernel_syncs: bool = False
+    """Whether the kernel runs small syncs (`KernelSyncs`). These pass by `storage`, so only the process of a node
+    switches this on, whose storage is the real disk."""
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for
     open_store: Callable[[str], "Store"] = _open_store

@@ -4,6 +4,8 @@ It decides when a log is synced, and how many syncs run at once. A log has at mo
 wait for the next one. `submit` runs a callable in a thread, `post` runs one on the owner's thread. Only `Sync.run` runs
 in a thread, and it uses the storage only. A wake-up of a thread costs more than an append. So while there are several
 appends for each sync, the next sync begins after those at hand (`defer`); a lone append is synced at once.
+A thread needs about as long for a few new bytes as for many, and a round over many partitions has a few in each of many
+files. So if the system has a `SyncQueue`, that gets the small syncs and runs them all at once.
 After a failed sync (S19) the directory is offline: nothing is retried, and no offset becomes durable.
 """
 
@@ -52,12 +54,42 @@ class Sync(Protocol):
         """Sync the files, in any thread."""
         ...
 
+    @property
+    def handle(self) -> int:
+        """The only file of a small sync."""
+        ...
+
+    def end(self, error_number: int) -> None:
+        """Take the result of a small sync that a `SyncQueue` has run in place of `run`; 0 means success."""
+        ...
+
+
+class SyncQueue(Protocol):
+    """Runs the fdatasyncs of many files at the same time; used on the owner's thread."""
+
+    on_results: Callable[[], None]
+    """Set by the flusher, and called on the owner's thread when syncs have ended."""
+
+    def free_places(self) -> int: ...
+
+    def begin(self, handles: list[int]) -> int:
+        """Begin to sync these files, and return how many of the first ones were accepted."""
+        ...
+
+    def take_results(self, *, waits: bool) -> list[tuple[int, int]]:
+        """Return the handle and the errno, or 0, of each sync that has ended. `waits`: block until there is one."""
+        ...
+
 
 class SyncedLog(Protocol):
     """What the flusher needs from a log, on the owner's thread."""
 
     @property
     def config(self) -> LogConfig: ...
+
+    def is_sync_small(self) -> bool:
+        """Whether the next sync would be one fdatasync of a few bytes, and nothing else."""
+        ...
 
     def begin_sync(self) -> Sync | None:
         """Return the next sync; None if everything is synced."""
@@ -81,6 +113,7 @@ class Flusher:
         defer: Callable[[Callable[[], None]], object] = lambda start: start(),
         now_ms: Callable[[], float] = lambda: 0.0,
         on_synced: Callable[[float], None] = lambda _: None,
+        queue: SyncQueue | None = None,
     ) -> None:
         """`submit`: e.g. `executor.submit`; `post`: e.g. `loop.call_soon_threadsafe`; `now_ms`: a monotonic clock.
 
@@ -112,6 +145,15 @@ class Flusher:
         self._at_next_tick: set[SyncedLog] = set()
         self._unsynced_since: dict[SyncedLog, int | None] = {}
         self._jobs: list[_SyncJob] = []
+        self._queue = queue
+        self._uses_queue = False
+        """Each tick sets this. So recovery, which runs in another thread, never uses the queue, and a queue that has
+        refused a sync is left alone for a while."""
+        self._waiting_for_queue: dict[SyncedLog, None] = {}
+        self._in_queue: dict[int, tuple[Sync, float]] = {}
+        """By handle, the oldest first: each sync that the queue runs, and when it began."""
+        if queue is not None:
+            queue.on_results = self._take_from_queue
 
     def request(self, log: SyncedLog) -> None:
         """Sync soon what this log has appended so far; then `log.durable_end_offset` moves."""
@@ -119,10 +161,15 @@ class Flusher:
         if log in self._running:
             self._requested_again.add(log)
             return
-        self._waiting[log] = None
-        if not self._idle_workers or self._starts_soon:
+        if self._uses_queue and log not in self._waiting:
+            self._waiting_for_queue[log] = None
+        else:
+            self._waiting[log] = None
+            if self._idle_workers <= 0:
+                return
+        if self._starts_soon:
             return
-        if self._has_several:
+        if self._has_several or self._in_queue:
             self._starts_soon = True
             self._defer(self._start_jobs)
         else:
@@ -139,6 +186,7 @@ class Flusher:
 
     def tick(self, now_ms: int) -> None:
         """Request the syncs that `flush.ms` makes due; call it about once a second with a monotonic clock (S20)."""
+        self._uses_queue = self._queue is not None
         again, self._at_next_tick = self._at_next_tick, set()
         for log in again:
             self.request(log)
@@ -151,11 +199,13 @@ class Flusher:
     def unfinished_ms(self) -> float | None:
         """How long the oldest sync that has not returned has taken so far; None if there is no such sync."""
         began_ms = [job.began_ms for job in self._jobs if len(job.took_ms) < len(job.syncs)]
+        began_ms += [queued_ms for _, queued_ms in self._in_queue.values()]
         return self._now_ms() - min(began_ms) if began_ms else None
 
     def forget(self, log: SyncedLog) -> None:
         """Drop all requests of a closed log."""
         self._waiting.pop(log, None)
+        self._waiting_for_queue.pop(log, None)
         self._requested_again.discard(log)
         self._at_next_tick.discard(log)
         self._unsynced_since.pop(log, None)
@@ -165,6 +215,7 @@ class Flusher:
         if self.failure is None:
             self.failure = error
             self._waiting.clear()
+            self._waiting_for_queue.clear()
             self._requested_again.clear()
             self._at_next_tick.clear()
             self._unsynced_since.clear()
@@ -173,29 +224,70 @@ class Flusher:
     def drain(self) -> None:
         """Block until all requested syncs are done and their results applied."""
         self._start_jobs()
-        while self._jobs:
-            job = self._jobs[0]
-            job.wait()
-            self._job_ended(job)
+        while self._jobs or self._in_queue:
+            if self._in_queue:
+                self._take_from_queue(waits=True)
+            else:
+                job = self._jobs[0]
+                job.wait()
+                self._job_ended(job)
 
     def _start_jobs(self) -> None:
         self._starts_soon = False
-        if self._idle_workers and self._waiting:
-            self._has_several, self._requests = self._requests > 1, 0
-        while self._idle_workers and self._waiting and self.failure is None:
+        if self._waiting_for_queue or (self._idle_workers > 0 and self._waiting):
+            self._has_several, self._requests = self._requests > 1 or bool(self._in_queue), 0
+        if self._waiting_for_queue:
+            self._fill_queue()
+        while self._idle_workers > 0 and self._waiting and self.failure is None:
             share = min(-(-len(self._waiting) // self._idle_workers), SYNCS_PER_JOB_MAX)
             syncs = [sync for log in list(islice(self._waiting, share)) if (sync := self._begin(log)) is not None]
             if syncs:
-                self._idle_workers -= 1
-                job = _SyncJob(
-                    syncs,
-                    post=self._post_result,
-                    sync_ended=self._sync_ended,
-                    job_ended=self._job_ended,
-                    now_ms=self._now_ms,
-                )
-                self._jobs.append(job)
-                job.pending = self.submit(job.run)
+                self._start_job(syncs)
+
+    def _start_job(self, syncs: list[Sync]) -> None:
+        self._idle_workers -= 1
+        job = _SyncJob(
+            syncs, post=self._post_result, sync_ended=self._sync_ended, job_ended=self._job_ended, now_ms=self._now_ms
+        )
+        self._jobs.append(job)
+        job.pending = self.submit(job.run)
+
+    def _fill_queue(self) -> None:
+        """Begin as many small syncs as the queue has places for, and leave the other syncs to the threads."""
+        queue, waiting = self._queue, self._waiting_for_queue
+        assert queue is not None
+        syncs: list[Sync] = []
+        while waiting and (places_count := queue.free_places() - len(syncs)) > 0:
+            for log in list(islice(waiting, places_count)):
+                if log not in waiting:
+                    continue  # the directory has failed
+                del waiting[log]
+                if not log.is_sync_small():
+                    self._waiting[log] = None
+                elif (sync := self._begin(log)) is not None:
+                    syncs.append(sync)
+        if not syncs:
+            return
+        handles = [sync.handle for sync in syncs]
+        began_ms, begun_count = self._now_ms(), queue.begin(handles)
+        for at in range(begun_count):
+            self._in_queue[handles[at]] = syncs[at], began_ms
+        if begun_count < len(syncs):
+            self._uses_queue = False
+            self._waiting.update(waiting)
+            waiting.clear()
+            self._start_job(syncs[begun_count:])  # they have begun, so they can't wait for an idle worker
+
+    def _take_from_queue(self, *, waits: bool = False) -> None:
+        assert self._queue is not None
+        results, now_ms = self._queue.take_results(waits=waits), self._now_ms()
+        for handle, error_number in results:
+            sync, began_ms = self._in_queue.pop(handle)
+            sync.end(error_number)
+            self._on_synced(now_ms - began_ms)
+            self._results.append(partial(self._sync_ended, sync))
+        self._take_results()
+        self._start_next()
 
     def _begin(self, log: SyncedLog) -> Sync | None:
         self._waiting.pop(log, None)
@@ -243,6 +335,9 @@ class Flusher:
             self._sync_ended(sync)
         for took_ms in job.took_ms:
             self._on_synced(took_ms)
+        self._start_next()
+
+    def _start_next(self) -> None:
         self._start_jobs()
         if self.on_job_ended is not None:
             self.on_job_ended()

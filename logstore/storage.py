@@ -210,6 +210,11 @@ def _sync_file_range() -> Callable[[int, int, int, int], int] | None:
     return call
 
 
+def error_of(error_number: int) -> OSError:
+    """Return the exception that a call raises when it fails with this errno."""
+    return OSError(error_number, os.strerror(error_number))
+
+
 def read_whole_file(storage: Storage, path: str) -> bytes:
     """Return the content of a small file; raises FileNotFoundError."""
     handle = storage.open_read_only(path)

@@ -20,6 +20,9 @@ class SyncProbe:
         self.config = config
         self._disk = disk
 
+    def is_sync_small(self) -> bool:
+        return False  # it has a path, and no open file
+
     def begin_sync(self) -> LogSync | None:
         proof = self._disk.proof
         if proof.content is None:

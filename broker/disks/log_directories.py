@@ -17,6 +17,7 @@ from uuid import UUID
 from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
 from broker.disks.disk_space import DiskSpace, reported_path
+from broker.disks.kernel_syncs import KernelSyncs
 from broker.disks.proofs import Proofs
 from broker.disks.sync_times import SyncTimes
 from broker.event_log import logger
@@ -134,6 +135,7 @@ class LogDirectories:
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         self._opened: list[LogDirectory] = []
         self._storages: dict[str, Storage] = {}
+        self._sync_queues: list[KernelSyncs] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
         self.space = DiskSpace(
             config.node_id, self._opened, machine=machine, run_retention=self.run_retention, deletion_ms=deletion_ms
@@ -146,7 +148,11 @@ class LogDirectories:
             self._syncs.add(took_ms / 1000)
             times.on_synced(took_ms)
 
+        queue = KernelSyncs(self._loop) if self._machine.has_kernel_syncs else None
+        if queue is not None:
+            self._sync_queues.append(queue)
         flusher = Flusher(
+            queue=queue,
             submit=self._jobs.submit,
             post=self._owner_loop.post,
             defer=self._owner_loop.defer,
@@ -303,6 +309,8 @@ class LogDirectories:
             # S10: only a registration reports a crash to the controller.
             directory.close(is_clean=directory.was_clean_shutdown or self.proofs.has_registered)
         self._opened.clear()
+        for queue in self._sync_queues:
+            queue.close()
         self._recovery.shutdown()
         self._jobs.shutdown()
 

@@ -35,6 +35,8 @@ UNSYNCED_BYTES_MAX: Final = 64 << 20
 """Sync at this size even if the flush settings allow more, so that a restart does not scan a whole segment."""
 UNSYNCED_BYTES_BEFORE_ROLL: Final = 4 << 20
 """The same limit near a segment's end, since the roll waits for a sync on the owner's thread."""
+SMALL_SYNC_BYTES_MAX: Final = 256 << 10
+"""The kernel writes a `SyncQueue`'s pages on the owner's core, so more than this is left to a thread."""
 
 
 class LogState:
@@ -236,16 +238,17 @@ class LogState:
             self._flusher.request(self)
             return
         self.durable_end_offset = self.log_end_offset
-        point = self.recovery_point
-        unsynced_bytes = segment.size_bytes - (
-            point.position if point.segment_base_offset == segment.base_offset else 0
-        )
+        unsynced_bytes = self._unsynced_bytes(segment)
         is_due = self.log_end_offset - self.synced_end_offset >= config.flush_messages
         ends_soon = config.roll_bytes - segment.size_bytes < UNSYNCED_BYTES_MAX
         if is_due or unsynced_bytes >= (UNSYNCED_BYTES_BEFORE_ROLL if ends_soon else UNSYNCED_BYTES_MAX):
             self._flusher.request(self)
         else:
             self._flusher.request_by_timer(self)
+
+    def _unsynced_bytes(self, segment: Segment) -> int:
+        point = self.recovery_point
+        return segment.size_bytes - (point.position if point.segment_base_offset == segment.base_offset else 0)
 
     def sync_later(self, *, paths: list[str], directories: list[str]) -> None:
         """Add names and small files to the next sync."""
@@ -264,6 +267,14 @@ class LogState:
         self._unsynced = segments
         self._unsynced_directories.append(self.folder)
         self._flusher.request(self)
+
+    def is_sync_small(self) -> bool:
+        """Whether the next sync would be one fdatasync of a few bytes, and nothing else."""
+        return (
+            len(self._unsynced) == 1
+            and not (self._unsynced_paths or self._unsynced_directories or self.disk.proof.unsynced_sequence)
+            and self._unsynced_bytes(self._unsynced[0]) <= SMALL_SYNC_BYTES_MAX
+        )
 
     def begin_sync(self) -> LogSync | None:
         """Collect everything unsynced for one sync; None if there is nothing."""

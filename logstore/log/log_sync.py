@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logstore.storage import OUT_OF_DESCRIPTORS
+from logstore.storage import OUT_OF_DESCRIPTORS, error_of
 
 if TYPE_CHECKING:
     from logstore.files.checkpoints import RecoveryPoint
@@ -74,6 +74,19 @@ class LogSync:
                 self._sync_directory(directory)
         except OSError as error:
             self.error = error
+        else:
+            self.is_done = True
+
+    @property
+    def handle(self) -> int:
+        """The only file of a small sync (see `LogState.is_sync_small`)."""
+        assert (len(self._handles), len(self.paths), len(self.directories)) == (1, 0, 0), self.log
+        return self._handles[0]
+
+    def end(self, error_number: int) -> None:
+        """Take the result of an fdatasync of `handle`, which was made in place of `run`."""
+        if error_number:
+            self.error = error_of(error_number)
         else:
             self.is_done = True
 

@@ -16,6 +16,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/aio_abi.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
@@ -26,6 +27,7 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -323,6 +325,24 @@ int ftruncate64(int descriptor, off_t size) {
 }
 int ftruncate(int descriptor, off_t size) { return ftruncate64(descriptor, size); }
 
+static uint64_t note_sync_begin(int descriptor) {
+    struct stat status;
+    struct entry began = {.kind = SYNC_BEGIN};
+    if (journal < 0 || fstat(descriptor, &status)) return 0;
+    began.inode = status.st_ino;
+    pthread_mutex_lock(&order);
+    note(&began, NULL, NULL);
+    pthread_mutex_unlock(&order);
+    return began.sequence;
+}
+
+static void note_sync_end(int descriptor, uint64_t began) {
+    struct stat status;
+    if (!began || fstat(descriptor, &status)) return;
+    struct entry ended = {.kind = SYNC_END, .inode = status.st_ino, .offset = (int64_t)began};
+    note(&ended, NULL, NULL);
+}
+
 static int synced(int descriptor, int (*real)(int)) {
     int area = area_of(descriptor);
     if (area < 0) return real(descriptor);
@@ -335,19 +355,9 @@ static int synced(int descriptor, int (*real)(int)) {
         }
         if (now->sync_errno) return failed(now->sync_errno);
     }
-    struct stat status;
-    struct entry began = {.kind = SYNC_BEGIN};
-    if (journal >= 0 && !fstat(descriptor, &status)) {
-        began.inode = status.st_ino;
-        pthread_mutex_lock(&order);
-        note(&began, NULL, NULL);
-        pthread_mutex_unlock(&order);
-    }
+    uint64_t began = note_sync_begin(descriptor);
     int done = real(descriptor);
-    if (!done && began.sequence) {
-        struct entry ended = {.kind = SYNC_END, .inode = began.inode, .offset = (int64_t)began.sequence};
-        note(&ended, NULL, NULL);
-    }
+    if (!done) note_sync_end(descriptor, began);
     return done;
 }
 int fsync(int descriptor) {
@@ -358,6 +368,46 @@ int fdatasync(int descriptor) {
     NEXT("fdatasync", int, int);
     return synced(descriptor, real);
 }
+
+/* The syncs that the kernel runs (broker/disks/kernel_syncs.py); the number of each is its descriptor. They can't be
+ * delayed here without blocking the node's loop, so a slow disk refuses them, and the node syncs in a thread. */
+static uint64_t kernel_sync_began[DESCRIPTORS];
+
+static int begin_kernel_syncs(struct iocb **requests, long count) {
+    for (long at = 0; at < count; at++) {
+        int descriptor = (int)requests[at]->aio_fildes, area = area_of(descriptor);
+        if (area < 0) continue;
+        if (descriptor >= DESCRIPTORS || (control && control->area[area].sync_delay_us > 0)) return errno = EAGAIN, -1;
+        kernel_sync_began[descriptor] = note_sync_begin(descriptor);
+    }
+    return 0;
+}
+
+static void end_kernel_syncs(struct io_event *results, long count) {
+    for (long at = 0; at < count; at++) {
+        int descriptor = (int)results[at].data, area = area_of(descriptor);
+        if (area < 0) continue;
+        if (control && control->area[area].sync_errno) {
+            control->failures++;
+            results[at].res = -control->area[area].sync_errno;
+        }
+        if (!results[at].res) note_sync_end(descriptor, kernel_sync_began[descriptor]);
+    }
+}
+
+long syscall(long number, ...) {
+    NEXT("syscall", long, long, ...);
+    long given[6];
+    va_list rest;
+    va_start(rest, number);
+    for (int at = 0; at < 6; at++) given[at] = va_arg(rest, long);
+    va_end(rest);
+    if (number == SYS_io_submit && begin_kernel_syncs((struct iocb **)given[2], given[1])) return -1;
+    long done = real(number, given[0], given[1], given[2], given[3], given[4], given[5]);
+    if (number == SYS_io_getevents) end_kernel_syncs((struct io_event *)given[3], done);
+    return done;
+}
+
 int close(int descriptor) {
     NEXT("close", int, int);
     if (descriptor >= 0 && descriptor < DESCRIPTORS) known[descriptor] = 0;

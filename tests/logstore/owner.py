@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from uuid import UUID
 
-from logstore.flusher import Flusher
+from logstore.flusher import Flusher, SyncQueue
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
@@ -27,13 +27,17 @@ class ManualJob:
 class Owner:
     """A log directory with its thread pool and loop, both run by the test."""
 
-    def __init__(self, storage: Storage, path: str = "data", **options) -> None:
+    def __init__(self, storage: Storage, path: str = "data", *, queue: SyncQueue | None = None, **options) -> None:
         self.jobs: deque[ManualJob] = deque()
         self.posted: deque[Callable[[], object]] = deque()
         self.failures: list[OSError] = []
         self.deferred: deque[Callable[[], None]] = deque()
         self.flusher = Flusher(
-            submit=self._submit, post=self.posted.append, defer=self._defer, on_failure=self.failures.append
+            submit=self._submit,
+            post=self.posted.append,
+            defer=self._defer,
+            on_failure=self.failures.append,
+            queue=queue,
         )
         self.directory = LogDirectory(path, storage=storage, flusher=self.flusher, **options)
 
