@@ -1,8 +1,12 @@
 """Joins the small writes that arrive together for one partition, so that they become one batch.
 
-No timer waits for further writes. Invariants: offsets follow the order of arrival (S14). Each write gets what it would
-get alone (S15): if the joined records are refused for what they contain, the writes that may be the cause are appended
-one by one, and the others together again.
+A lone write waits for nothing. But keys spread the writes of a busy node over many partitions, where each would be a
+batch and a sync of its own. So while many writes with acks=all are in flight to several partitions, new ones are held
+until those are answered. Their clients' next writes then join them, and all share one round of replication.
+
+Invariants: offsets follow the order of arrival (S14). Each write gets what it would get alone (S15): if the joined
+records are refused for what they contain, the writes that may be the cause are appended one by one, and the others
+together again.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from api.http.writes.leader_appends import (
     build_batches,
 )
 from broker.appends.clock_skew import UNDER_WAY_MS_MAX
+from broker.replication.replica import ACKS_ALL
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -45,6 +50,10 @@ QUIET_TURNS: Final = 3
 """aiohttp takes so many turns of the loop from a request's bytes to its handler. While other appends are in flight,
 batches stay open until so many have brought no write: then no request that has arrived is still on its way."""
 TURNS_MAX: Final = 12
+BUSY_WRITES: Final = 8
+"""With fewer writes in flight, too few would be joined to be worth a hold."""
+HOLD_S_MAX: Final = 0.03
+"""Batches in flight that take longer are no longer waited for, so a stalled partition does not stall the others."""
 
 _Key = tuple[int, int, ProduceOptions, bool]
 
@@ -74,6 +83,9 @@ class JoinedWrites:
         self._waiting: list[_Joined] = []
         """The open batches and the full ones, in the order of their first writes."""
         self._has_new_write = False
+        self._awaited: set[_Joined] = set()
+        """The batches with acks=all in flight, for which the open ones may be held."""
+        self._hold: asyncio.TimerHandle | None = None
         self._unkeyed: dict[str, int] = {}
         """By topic: the partition where writes without keys wait."""
         self._tasks = context.node.tasks.child()
@@ -118,9 +130,11 @@ class JoinedWrites:
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
             if not self._waiting:
-                asyncio.get_running_loop().call_soon(self._on_turn, 1, 0)
+                asyncio.get_running_loop().call_soon(self._hold_or_gather)
             joined = self._open[key] = _Joined(topic, partition, options)
             self._waiting.append(joined)
+            if options.acks != ACKS_ALL:
+                self._end_hold()
         self._has_new_write = True
         outcome: asyncio.Future[AppendedRecords | Exception | None] = asyncio.Future()
         joined.writes.append(_Write(records, current_client(), outcome))
@@ -128,16 +142,35 @@ class JoinedWrites:
         joined.record_count += len(records)
         return outcome
 
-    def _on_turn(self, turns: int, quiet_turns: int) -> None:
+    def _hold_or_gather(self) -> None:
+        awaited = self._awaited
+        if (
+            sum(len(joined.writes) for joined in awaited) >= BUSY_WRITES
+            and len({(joined.topic.name, joined.partition) for joined in awaited}) > 1
+            and all(joined.options.acks == ACKS_ALL for joined in self._waiting)
+        ):
+            self._hold = asyncio.get_running_loop().call_later(HOLD_S_MAX, self._end_hold)
+        else:
+            self._on_turn(1, QUIET_TURNS if self._tasks.count else 0, 0)
+
+    def _end_hold(self) -> None:
+        if self._hold is not None:
+            self._hold.cancel()
+            self._hold = None
+            self._awaited.clear()
+            self._on_turn(1, QUIET_TURNS + 1, 0)  # the answers take a turn to leave, before their clients write again
+
+    def _on_turn(self, turns: int, quiet_turns_wanted: int, quiet_turns: int) -> None:
         """Start the appends of all open batches together, so that they also share the writes to other nodes."""
-        loop = asyncio.get_running_loop()
         quiet_turns = 0 if self._has_new_write else quiet_turns + 1
         self._has_new_write = False
-        if self._tasks.count and quiet_turns < QUIET_TURNS and turns < TURNS_MAX:
-            loop.call_soon(self._on_turn, turns + 1, quiet_turns)
+        if quiet_turns < quiet_turns_wanted and turns < TURNS_MAX:
+            asyncio.get_running_loop().call_soon(self._on_turn, turns + 1, quiet_turns_wanted, quiet_turns)
             return
         for joined in self._waiting:
             self._tasks.start(self._write(joined), "joined write", context=joined.first_request)
+            if joined.options.acks == ACKS_ALL:
+                self._awaited.add(joined)
         self._waiting.clear()
         self._open.clear()
         self._unkeyed.clear()
@@ -154,6 +187,9 @@ class JoinedWrites:
         finally:
             for write in writes:
                 write.outcome.cancel()
+            self._awaited.discard(joined)
+            if not self._awaited:
+                self._end_hold()
 
     async def _append(self, joined: _Joined, writes: list[_Write]) -> list[_Write]:
         """Append the writes as one; returns those that must be tried again."""
@@ -181,6 +217,7 @@ class JoinedWrites:
 
     async def close(self) -> None:
         self._waiting.clear()
+        self._end_hold()
         await self._tasks.close()
 
 

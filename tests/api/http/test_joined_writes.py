@@ -11,6 +11,7 @@ import pytest_asyncio
 
 from api.http.routing.forwarding import Forwarder
 from api.http.settings import HttpSettings
+from api.http.writes import joined_writes
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.client_quotas import QuotaKey
@@ -195,3 +196,39 @@ async def test_a_forwarded_read_has_the_errors_of_the_leader_and_a_long_poll_del
     await until(lambda: nodes.cluster.members[LEADER].node.calls.records.incoming._calls)
     assert 200 == (await together(nodes, OTHER, [post(topic, "awaited")]))[0][0]
     assert ["awaited"] == [one["value"]["data"] for one in (await polling).body["records"]]
+
+
+@pytest.mark.parametrize("end", ["the answers", "the time", "a write with acks=1"])
+async def test_behind_many_writes_to_several_partitions_new_ones_are_held_and_joined(nodes, topic, end, monkeypatch):
+    await nodes.replicated(topic, [[LEADER]] * 3)
+    await nodes.cluster.led(topic, 3)
+    may_go_on, stalled, joins = asyncio.Event(), [], []
+    append, join = joined_writes.append_batches, joined_writes.JoinedWrites._join
+
+    async def stalling(context, known, partition, *rest, **options):
+        if partition:
+            stalled.append(partition)
+            await may_go_on.wait()
+        return await append(context, known, partition, *rest, **options)
+
+    monkeypatch.setattr(joined_writes, "append_batches", stalling)
+    monkeypatch.setattr(joined_writes.JoinedWrites, "_join", lambda *given: (joins.append(0), join(*given))[1])
+    if end != "the time":
+        monkeypatch.setattr(joined_writes, "HOLD_S_MAX", 600)
+    busy = [post(topic, "v", partition_id=1 + i % 2) for i in range(joined_writes.BUSY_WRITES)]
+    first = asyncio.create_task(together(nodes, LEADER, busy))
+    await until(lambda: len(stalled) == 2)
+    held = []
+    for count in range(len(busy) + 1, len(busy) + 4):
+        held.append(asyncio.create_task(together(nodes, LEADER, [post(topic, "v", partition_id=0)])))
+        await until(lambda count=count: len(joins) == count)
+    if end == "the answers":
+        may_go_on.set()
+    elif end == "a write with acks=1":
+        await together(nodes, LEADER, [post(topic, "v", partition_id=0, query="?acks=1")])
+    assert [(200, offset) for offset in range(3)] == [
+        (status, body["offset"]) for ((status, body),) in await asyncio.gather(*held)
+    ]
+    may_go_on.set()
+    assert {200} == {status for status, _ in await first}
+    assert end == "the time" or 3 == (await batch_sizes(nodes, topic))[0]
