@@ -39,6 +39,7 @@ from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
 from broker.fetches.partition_fetches import FetchSet  # noqa: TC001 - the compiler needs it
+from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.connection import watch_for_dead_peer
 from kraft.peers.mutual_tls import is_certificate_of
@@ -167,6 +168,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._pending.clear()
         self._context.share_sessions.on_connection_lost(self)
         self._unhandled.clear()
+        self._repeated.close()
         self.throttle.close()
         self._incoming.close()
         self._outgoing.release()
@@ -300,11 +302,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
             answer = asyncio.ensure_future(encode_long_answer(self, header, answer))
         if isinstance(answer, PendingProduce):
             self._pending.append(answer)
+            self._count_full_window()
         elif isinstance(answer, asyncio.Future):
             if header.api_key in ONE_AT_A_TIME or self._order.is_held:
                 self._waiting_apis.add(header.api_key)
             self._pending.append(PendingAnswer(header, answer, began_s))
             answer.add_done_callback(self._on_answer)
+            if header.api_key == ApiKey.PRODUCE:
+                self._count_full_window()
         elif answer is not None and self._pending:
             self._queue_answer(PendingAnswer(header, None, began_s), answer)
         else:
@@ -313,6 +318,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._on_answered(self._counted_as(header), began_s)
             return sum(map(len, buffers))
         return 0
+
+    def _count_full_window(self) -> None:
+        """Let the fetches of followers know if this producer can send no more until it gets an answer."""
+        if len(self._pending) == WINDOW_REQUESTS:
+            self._context.fetches.full_windows += 1
 
     def _answer(self, served: "ServedApi", frame: RequestFrame, began_s: float) -> "AnyAnswer":
         if self.throttle.usage.is_active and not self.identity.is_node:

@@ -29,6 +29,7 @@ from wire.messages import ApiKey
 from wire.messages.sasl_authenticate import SaslAuthenticateResponse
 from wire.messages.sasl_handshake import SaslHandshakeResponse
 
+SPARE_DESTINATIONS: Final = 20_000
 REFUSALS_REMEMBERED_MAX: Final = 1_000
 
 
@@ -70,6 +71,8 @@ class KafkaContext:
         self.bytes_in_flight = BytesInFlight(settings.in_flight_bytes_max)
         self.refusals = Refusals()
         self.led = LedReplicas(image=lambda: node.image, find=node.replica)
+        self.spare_destinations = SPARE_DESTINATIONS
+        """How many more partitions all connections together may remember (see `RepeatedProduces`)."""
         self.read_rights = ReadRights(node.authorizer, lambda: node.image)
         self.share_sessions = ShareSessions(node.config.groups.share_sessions_max)
         self.fetches = PartitionFetches(

@@ -3,7 +3,8 @@
 A fetch returns what its bounds allow, at once or after one wait for `min_bytes`. A partition that can't be read has its
 own error. The caller checks who may fetch as a follower (S9); what consumers may read is checked here, since a fetch
 session or a wait outlives the ACLs that allowed it. Invariants:
-- a fetch is answered once, at its deadline at the latest (L1); an error or a diverging epoch ends the wait at once;
+- a fetch is answered once, at its deadline at the latest (L1); an error or a diverging epoch ends the wait at once, or
+  with the follower's wait for refills (`Refills`);
 - a consumer's fetch that is empty only because the leader has not synced acknowledged records (acks=1) waits for the
   sync;
 - a consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23),
@@ -26,6 +27,7 @@ from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetches.fetch_values import IDLE_WAIT_MS, FetchBounds, FetchResult, Follower, ReadPosition
+from broker.fetches.refills import Refills
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
 from broker.replication.replica import Fetched, Replica
 from metadata.image import Image
@@ -72,16 +74,29 @@ class FetchedPartition:
 
     def on_change(self) -> None:
         """Something changed that a waiting fetch must read."""
-        self.on_quiet_change()
-        if self._fetch_set.waiting is not None:
-            self._fetch_set.waiting.on_change()
+        self._fetch_set.unread.setdefault(self)
+        waiting = self._fetch_set.waiting
+        if waiting is None:
+            return
+        if waiting.is_idle:
+            waiting.end_soon()
+        else:
+            waiting.on_change()
 
     def on_quiet_change(self) -> None:
         """Something changed that can wait for the next answer, unless that is seconds away."""
-        self._fetch_set.unread.setdefault(self)
-        waiting = self._fetch_set.waiting
-        if waiting is not None and waiting.is_idle:
-            waiting.end_soon()
+        fetched, replica, position = self._fetch_set, self.replica, self.position
+        follower = fetched.follower
+        if (
+            follower is not None
+            and replica is not None
+            and replica.is_up_to_end(follower.broker_id, position.current_leader_epoch, position.fetch_offset)
+        ):
+            fetched.moved[self] = None
+        else:
+            fetched.unread.setdefault(self)
+        if fetched.waiting is not None and fetched.waiting.is_idle:
+            fetched.waiting.end_soon()
 
 
 class FetchSet:
@@ -99,6 +114,9 @@ class FetchSet:
         self.committed_only = False
         self.unread: dict[FetchedPartition, None] = {}
         """Partitions that may have changed since their last read, the longest waiting first."""
+        self.moved: dict[FetchedPartition, None] = {}
+        """Partitions of which a follower has all records, and lacks only the latest high watermark or log start."""
+        self.refills = Refills()
         self.read_all_at_s = 0.0
         self.waiting: _WaitingFetch | None = None
         self._topics: dict[TopicKey, dict[int, FetchedPartition]] = {}
@@ -145,6 +163,7 @@ class FetchSet:
             if (partition := partitions.pop(index, None)) is not None:
                 self._count -= 1
                 self.unread.pop(partition, None)
+                self.moved.pop(partition, None)
                 self._unwatch(partition)
                 self._report_departure(partition, is_disconnected=False)
         if not partitions:
@@ -249,6 +268,8 @@ class PartitionFetches:
         self._loop = loop
         self._read_all_s = read_all_s
         self._waiting: dict[_WaitingFetch, None] = {}
+        self.full_windows = 0
+        """How often a producer has had all its requests in flight; its connection counts that (see `Refills`)."""
 
     @property
     def waiting_count(self) -> int:
@@ -265,16 +286,22 @@ class PartitionFetches:
             fetched.mark_all_unread()
         reading = _Reading(self, fetched, bounds)
         reading.read()
-        if not (reading.rest or reading.doubts) and (
+        refills_s = 0.0
+        if fetched.is_follower_session and bounds.min_bytes == 1 and 0 < bounds.max_wait_ms < IDLE_WAIT_MS:
+            refills_s = reading.wait_for_refills_s(self.full_windows, now_s)
+        if not (reading.rest or reading.doubts or refills_s) and (
             reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.lacks_own_sync)
         ):
-            return respond(reading.answers)
+            return respond(reading.conclude(now_s))
         wait_s = bounds.max_wait_ms / 1000
         is_idle = bounds.max_wait_ms >= IDLE_WAIT_MS and bounds.min_bytes == 1 and fetched.is_follower_session
         if is_idle:
             # Only a request shows that the follower lives, so the next one must come when the full read is due.
             wait_s = min(wait_s, max(fetched.read_all_at_s + self._read_all_s - now_s, IDLE_WAIT_S_MIN))
-        return _WaitingFetch(self._loop, reading, respond, self._waiting, wait_s=wait_s, is_idle=is_idle).future
+        waiting = _WaitingFetch(self._loop, reading, respond, self._waiting, wait_s=wait_s, is_idle=is_idle)
+        if refills_s:
+            waiting.wait_for_refills(refills_s)
+        return waiting.future
 
     def check_rights(self, sessions: Iterable[FetchSet]) -> None:
         """Refuse what the consumers of sessions and of waiting fetches may no longer read since the latest change."""
@@ -384,6 +411,26 @@ class _Reading:
         size_bytes = self._size_bytes
         return self.must_answer or size_bytes >= self.bounds.min_bytes or (self._is_full and size_bytes > 0)
 
+    def wait_for_refills_s(self, full_windows: int, now_s: float) -> float:
+        """Return how long this follower's answer should wait for more appends; 0 if it should not."""
+        if self.must_answer or self.rest:
+            return 0.0
+        return self.fetched.refills.on_fetch(self._filled_count(), self._size_bytes, full_windows, now_s)
+
+    def conclude(self, now_s: float) -> Answers:
+        """Return the results, which are sent now."""
+        if self.fetched.follower is not None:
+            self.fetched.refills.on_answer(self._filled_count(), self._size_bytes, now_s)
+        return self.answers
+
+    def _filled_count(self) -> int:
+        """The number of partitions whose result has records."""
+        count = 0
+        for answered in self.answers.values():
+            if answered.fetched is not None and len(answered.fetched.slice.data):
+                count += 1
+        return count
+
     @property
     def lacks_own_sync(self) -> bool:
         """Whether there is nothing to read, and there will be after a sync of the leader's log."""
@@ -438,6 +485,17 @@ class _Reading:
             if is_follower and self._has_read:
                 fetched.unread.setdefault(partition)  # a follower's progress counts with its next request
         self._has_read = self._has_read or not self.rest
+        if fetched.moved:
+            self._add_moved()
+
+    def _add_moved(self) -> None:
+        """Add the offsets of the partitions that need no read. Any other change has made a partition `unread`."""
+        fetched = self.fetched
+        moved, fetched.moved = fetched.moved, {}
+        for partition in moved:
+            replica = partition.replica
+            if replica is not None and partition not in fetched.unread:
+                self.answers[partition] = FetchResult(replica.offsets_only(partition.position.fetch_offset), None)
 
     def _doubt(self, partition: FetchedPartition, answered: FetchResult) -> None:
         """Have the leader confirmed if the result would make a consumer give up a position beyond this log's end."""
@@ -479,6 +537,7 @@ class _WaitingFetch:
 
     __slots__ = (
         "_again",
+        "_awaited_count",
         "_has_changed",
         "_is_late",
         "_is_over",
@@ -508,6 +567,7 @@ class _WaitingFetch:
         self._respond = respond
         self._waiting = waiting
         self._again: asyncio.Handle | None = None
+        self._awaited_count = 0
         self._has_changed = self._is_over = self._is_late = False
         self._timer = loop.call_later(wait_s, self._on_deadline)
         self.future: asyncio.Future[Any] = loop.create_future()
@@ -530,6 +590,11 @@ class _WaitingFetch:
             self._reading.read()
             self._answer()
 
+    def wait_for_refills(self, wait_s: float) -> None:
+        """Read nothing until the expected appends have come, or for `wait_s`."""
+        self._awaited_count = self.fetched.refills.expected_count
+        self._again = self._loop.call_later(wait_s, self._read_again)
+
     def end_soon(self) -> None:
         """Answer at the next turn of the loop, also without records."""
         self._is_over = True
@@ -544,7 +609,10 @@ class _WaitingFetch:
     def on_change(self) -> None:
         self._has_changed = True
         if self._again is not None:
-            return
+            self._awaited_count -= 1
+            if self._awaited_count != 0:  # below 0 if no refills are awaited, and a read is due anyway
+                return
+            self._again.cancel()
         bounds = self._reading.bounds
         if bounds.min_bytes > 1 and bounds.max_wait_ms > READ_AGAIN_S * 1000:
             self._again = self._loop.call_later(READ_AGAIN_S, self._read_again)
@@ -552,7 +620,7 @@ class _WaitingFetch:
             self._again = self._loop.call_soon(self._read_again)
 
     def _read_again(self) -> None:
-        self._again = None
+        self._again, self._awaited_count = None, 0
         if self.future.done():
             return
         reading = self._reading
@@ -582,7 +650,7 @@ class _WaitingFetch:
 
     def _answer(self) -> None:
         self._reading.refuse_unconfirmed()
-        self.future.set_result(self._respond(self._reading.answers))
+        self.future.set_result(self._respond(self._reading.conclude(self._loop.time())))
         if self._reading.fetched.waiting is self:
             self._reading.fetched.waiting = None
 

@@ -7,11 +7,11 @@ names the previous session, which the leader then closes.
 """
 
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from broker.replication.follower import FetchPosition
 
-Key = tuple[UUID, int]
+Key = tuple[int, int]
+"""The topic's id as a number, and the partition. A round hashes it a dozen times, and a UUID does that in Python."""
 
 NO_SESSION: Final = 0
 FULL_FETCH_EPOCH: Final = 0

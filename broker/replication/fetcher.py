@@ -15,7 +15,7 @@ import heapq
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Final
-from uuid import UUID  # noqa: TC003 - one place for imports, as everywhere
+from uuid import UUID
 
 from broker.event_log import logger
 from broker.fetches.fetch_values import IDLE_WAIT_MS
@@ -112,7 +112,7 @@ class FollowedPartition:
 
     @property
     def key(self) -> Key:
-        return self.replica.key
+        return _key_of(self.replica)
 
 
 class LeaderFetcher:
@@ -128,7 +128,7 @@ class LeaderFetcher:
         self._due: dict[Key, None] = {}
         self._full: dict[Key, None] = {}
         """Partitions whose disk is full."""
-        self._later: list[tuple[float, UUID, int]] = []
+        self._later: list[tuple[float, int, int]] = []
         self._unsynced: dict[Key, int] = {}
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
@@ -253,12 +253,13 @@ class LeaderFetcher:
         touched: list[tuple[FollowedPartition, Append]] = []
         for topic in answer.responses:
             for data in topic.partitions:
-                followed = self._followed.get((topic.topic_id, data.partition_index))
+                followed = self._followed.get((topic.topic_id.int, data.partition_index))
                 if followed is None or followed.asked is None:
                     continue
-                step = self._take(followed, data)
-                if isinstance(step, Append):
-                    touched.append((followed, step))
+                if not self._take_high_watermark(followed, data):
+                    step = self._take(followed, data)
+                    if isinstance(step, Append):
+                        touched.append((followed, step))
                 if loop.time() > until_s:
                     await asyncio.sleep(0)
                     until_s = loop.time() + SLICE_S
@@ -288,6 +289,25 @@ class LeaderFetcher:
         self._due[followed.key] = None
 
     # ---- one partition's answer
+
+    def _take_high_watermark(self, followed: FollowedPartition, data: PartitionData) -> bool:
+        """Take an answer that changes only the high watermark; returns False for any other, with nothing done.
+
+        One such answer follows each answer with records, and the next request need not name its partition.
+        """
+        log, asked = followed.replica.log, followed.asked
+        if (
+            asked is None
+            or len(_single(data.records))
+            or data.error_code
+            or data.diverging_epoch.end_offset >= 0
+            or not data.log_start_offset <= asked.log_start_offset == log.log_start_offset < log.log_end_offset
+            or followed.is_throttled
+            or not followed.core.on_high_watermark(asked, data.high_watermark)
+        ):
+            return False
+        followed.replica.advance_high_watermark(followed.core.high_watermark(log))
+        return True
 
     def _take(self, followed: FollowedPartition, data: PartitionData) -> Step:
         """Pass one partition's answer to the core and carry out its decision."""
@@ -357,7 +377,7 @@ class LeaderFetcher:
         return True
 
     def _on_synced(self, replica: ReplicaRole) -> None:
-        log, key = replica.log, replica.key
+        log, key = replica.log, _key_of(replica)
         if (wanted := self._unsynced.get(key)) is not None:
             if log.durable_end_offset >= wanted:
                 self._mark_synced(key)
@@ -422,7 +442,7 @@ class LeaderFetcher:
 
     def _request(self, asked: SessionRequest) -> FetchRequest:
         settings = self._settings
-        topics: defaultdict[UUID, list[FetchPartition]] = defaultdict(list)
+        topics: defaultdict[int, list[FetchPartition]] = defaultdict(list)
         throttled = self._throttled()
         bite_bytes = min(settings.throttle.partition_bytes_max(len(throttled)), settings.bounds.partition_max_bytes)
         for key, position in asked.changed.items():
@@ -437,7 +457,7 @@ class LeaderFetcher:
                 partition_max_bytes=max_bytes if self._followed[key].takes_records else 0,
             )
             topics[topic_id].append(one)
-        forgotten: defaultdict[UUID, list[int]] = defaultdict(list)
+        forgotten: defaultdict[int, list[int]] = defaultdict(list)
         for topic_id, partition in asked.forgotten:
             forgotten[topic_id].append(partition)
         broker_epoch = settings.broker_epoch()
@@ -453,8 +473,13 @@ class LeaderFetcher:
             max_bytes=settings.bounds.response_max_bytes,
             session_id=asked.session_id,
             session_epoch=asked.session_epoch,
-            topics=[FetchTopic(topic_id=topic_id, partitions=found) for topic_id, found in topics.items()],
-            forgotten_topics_data=[ForgottenTopic(topic_id=t, partitions=found) for t, found in forgotten.items()],
+            topics=[
+                FetchTopic("", self._followed[topic_id, named[0].partition].replica.log.topic_id, named)
+                for topic_id, named in topics.items()
+            ],
+            forgotten_topics_data=[
+                ForgottenTopic("", UUID(int=topic_id), named) for topic_id, named in forgotten.items()
+            ],
         )
 
     def _throttled(self) -> frozenset[Key]:
@@ -540,6 +565,10 @@ class LeaderFetcher:
         self._failures += 1
         self._soon.clear()
         await self._wake(self._loop.time() + delay_s)
+
+
+def _key_of(replica: ReplicaRole) -> Key:
+    return replica.log.topic_id.int, replica.log.partition
 
 
 def _single(records: object) -> bytes | bytearray | memoryview:

@@ -5,8 +5,8 @@ leaders' endpoints (`replication_listener`); when one changes, its fetcher conne
 """
 
 import asyncio
+from uuid import UUID
 
-from broker.replication.fetch_session import Key
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetcher import FollowedPartition, LeaderFetcher
 from broker.replication.follower import PartitionFollower
@@ -23,7 +23,7 @@ class Fetchers:
     def __init__(self, settings: FetchSettings, tasks: Tasks) -> None:
         self._settings = settings
         self._tasks = tasks
-        self._followed: dict[Key, FollowedPartition] = {}
+        self._followed: dict[tuple[UUID, int], FollowedPartition] = {}
         self._fetchers: dict[int, LeaderFetcher] = {}
         self._fetching: dict[int, asyncio.Task[None]] = {}
         self._removed: set[int] = set()
@@ -39,21 +39,21 @@ class Fetchers:
             if (core.leader_epoch, core.leader_id) == (state.leader_epoch, leader.broker_id):
                 if known.is_throttled != is_throttled:
                     known.is_throttled = is_throttled
-                    self._fetchers[core.leader_id].fetch_soon(replica.key)
+                    self._fetchers[core.leader_id].fetch_soon(known.key)
                 return
         self.unfollow(replica.key)
         core = PartitionFollower(leader_id=leader.broker_id, leader_epoch=state.leader_epoch)
         followed = self._followed[replica.key] = FollowedPartition(replica, core, is_throttled)
         self._fetcher(leader).follow(followed)
 
-    def unfollow(self, key: Key) -> None:
+    def unfollow(self, key: tuple[UUID, int]) -> None:
         """Stop copying this partition; no effect if it is not followed."""
         if (known := self._followed.pop(key, None)) is not None:
             leader_id = known.core.leader_id
             self._fetchers[leader_id].unfollow(known)
             self._stop_if_unused(leader_id)
 
-    def leader_of(self, key: Key) -> int | None:
+    def leader_of(self, key: tuple[UUID, int]) -> int | None:
         """The broker from which this partition is copied."""
         known = self._followed.get(key)
         return None if known is None else known.core.leader_id

@@ -150,6 +150,16 @@ class PartitionFollower:
         self._leader_high_watermark = answer.high_watermark
         return Append(answer.records, answer.log_start_offset)
 
+    def on_high_watermark(self, asked: FetchPosition, high_watermark: int) -> bool:
+        """Take an answer that has nothing but a high watermark; returns False if it is stale.
+
+        The log stays as it is, so the position stays in flight: the session asks for it again without naming it.
+        """
+        if asked is not self._in_flight:
+            return False
+        self._leader_high_watermark = high_watermark
+        return True
+
     def on_failure(self, asked: FetchPosition) -> BackOff | Stale:
         """The connection failed, or the records could not be appended. The delay grows while the same offset fails, as
         it does for as long as a disk is full.

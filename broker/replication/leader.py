@@ -187,6 +187,15 @@ class PartitionLeader:
         if (follower := self._followers.get(broker_id)) is not None:
             follower.on_left(now_ms, is_disconnected=is_disconnected)
 
+    def has_counted(self, broker_id: int, fetch_offset: int) -> bool:
+        """Whether this follower is in sync, and the last of its fetches that counted was from this offset."""
+        follower = self._followers.get(broker_id)
+        return (
+            follower is not None
+            and follower.log_end_offset == fetch_offset
+            and broker_id in self._state.in_sync_replicas
+        )
+
     def follower_states(self) -> tuple[FollowerState, ...]:
         """The followers in the order of their assignment."""
         return tuple(
@@ -207,8 +216,7 @@ class PartitionLeader:
         if end_offset <= self._own_durable_end_offset:
             return False
         self._own_durable_end_offset = end_offset
-        if self._waited_for:
-            self._wait_no_longer(now_ms)
+        self._wait_no_longer(now_ms)
         return self._advance()
 
     def check_leader_epoch(self, leader_epoch: int) -> None:
@@ -295,6 +303,8 @@ class PartitionLeader:
             self._waited_for.pop(follower.broker_id, None)
 
     def _wait_no_longer(self, now_ms: float) -> None:
+        if not self._waited_for:
+            return
         for broker_id in [broker_id for broker_id, until_ms in self._waited_for.items() if until_ms <= now_ms]:
             del self._waited_for[broker_id]
 

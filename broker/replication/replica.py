@@ -322,7 +322,7 @@ class Replica(ReplicaRole):
         if last_fetched_epoch != NO_EPOCH:
             end = leader.end_of_epoch(log, last_fetched_epoch)
             if end.epoch < last_fetched_epoch or end.end_offset < offset:
-                return self._empty(offset, end)
+                return self.offsets_only(offset, end)
         earliest = self.earliest_offset
         if not earliest <= offset <= log.log_end_offset:
             refused = OffsetOutOfRangeError(offset, earliest=earliest, latest=log.high_watermark)
@@ -391,7 +391,7 @@ class Replica(ReplicaRole):
             self._context.on_in_sync_change_wanted(self)  # its full disk keeps it from truncating (S19)
         match verdict:
             case Diverging(end):
-                return self._empty(fetch_offset, end)
+                return self.offsets_only(fetch_offset, end)
             case OutOfRange(log_start_offset, log_end_offset):
                 raise OffsetOutOfRangeError(fetch_offset, earliest=log_start_offset, latest=log_end_offset)
             case Acknowledged(high_watermark_moved, wants_change):
@@ -400,7 +400,7 @@ class Replica(ReplicaRole):
                 if wants_change:
                     self._context.on_in_sync_change_wanted(self)
         if not takes_records:
-            return self._empty(fetch_offset)
+            return self.offsets_only(fetch_offset)
         return self._read(
             fetch_offset,
             max_bytes,
@@ -408,6 +408,16 @@ class Replica(ReplicaRole):
             at_least_one=at_least_one,
             check_crc=fetch_offset < log.log_end_offset
             and self._suspicion.should_check(broker_id, fetch_offset, epoch_start_offset=leader.epoch_start_offset),
+        )
+
+    def is_up_to_end(self, broker_id: int, leader_epoch: int, fetch_offset: int) -> bool:
+        """Whether this follower is in sync, and another fetch from this offset would change nothing and get nothing."""
+        leader = self._leader
+        return (
+            leader is not None
+            and leader.leader_epoch == leader_epoch
+            and fetch_offset == self.log.log_end_offset
+            and leader.has_counted(broker_id, fetch_offset)
         )
 
     def end_offset_for_epoch(self, leader_epoch: int, *, current_leader_epoch: int = NO_EPOCH) -> EpochEnd:
@@ -458,7 +468,7 @@ class Replica(ReplicaRole):
         log = self.log
         self.counts.fetches += 1
         if offset >= upper_offset:
-            return self._empty(offset)
+            return self.offsets_only(offset)
         try:
             found = log.read(
                 offset,
@@ -478,7 +488,8 @@ class Replica(ReplicaRole):
             found, log.high_watermark, log.log_start_offset, log.log_end_offset, None, log.last_stable_offset, aborted
         )
 
-    def _empty(self, offset: int, diverging: EpochEnd | None = None) -> Fetched:
+    def offsets_only(self, offset: int, diverging: EpochEnd | None = None) -> Fetched:
+        """Return the result of a fetch from `offset` that gets no records."""
         log = self.log
         nothing = LogSlice(b"", offset, offset)
         return Fetched(

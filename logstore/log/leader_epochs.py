@@ -69,6 +69,8 @@ class LeaderEpochs:
 
     def epoch_for(self, offset: int) -> int | None:
         """The epoch in which `offset` was or would be written."""
+        if self._entries and offset >= self._entries[-1].start_offset:  # a follower asks in each round, for the end
+            return self._entries[-1].epoch
         index = bisect_right(self._entries, offset, key=lambda entry: entry.start_offset)
         return self._entries[index - 1].epoch if index else None
 

@@ -46,8 +46,9 @@ if TYPE_CHECKING:
     from broker.access.identity import Identity
     from metadata.image import Image
 
-DESTINATIONS_MAX: Final = 100
-"""Partitions that one connection remembers, with less than 1 KiB each; the requests for others take the usual way."""
+OWN_DESTINATIONS: Final = 100
+"""A connection may remember so many partitions in any case, with about 1 KiB each. For each further one it takes one of
+the node's `spare_destinations`; when these are used up, the requests for other partitions take the usual way."""
 TRANSACTIONAL_ID_LENGTH_MAX: Final = 200
 
 
@@ -230,19 +231,26 @@ class RepeatedProduces:
             self._forget_all()
         body, version = frame.body, frame.header.api_version
         is_known = any(bytes(body[:start]) in self._by_name for start in self._starts)
-        if is_known or len(self._by_name) >= DESTINATIONS_MAX or version < produce.ZSTD_SINCE:
+        context, needs_spare = self.caller.listener.context, len(self._by_name) >= OWN_DESTINATIONS
+        if is_known or (needs_spare and not context.spare_destinations) or version < produce.ZSTD_SINCE:
             return
         if (found := self._find(version, request)) is None:
             return
         name = found.name
         if body[: len(name)] == name:
             self._by_name[name] = found
+            context.spare_destinations -= needs_spare
             self._starts = tuple({*self._starts, len(name)})
+
+    def close(self) -> None:
+        """Forget all partitions, so that other connections can remember theirs."""
+        self.caller.listener.context.spare_destinations += max(len(self._by_name) - OWN_DESTINATIONS, 0)
+        self._by_name.clear()
+        self._starts = ()
 
     def _forget_all(self) -> None:
         node = self.caller.listener.context.node
-        self._by_name.clear()
-        self._starts = ()
+        self.close()
         self._image, self._identity = node.image, self.caller.identity
         self._rights_changes = node.authorizer.changes
 

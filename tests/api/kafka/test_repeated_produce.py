@@ -422,3 +422,37 @@ async def test_after_its_timeout_a_write_is_in_doubt_and_a_lost_connection_leave
         await until(lambda: 0 == node.purgatory.count(replica.safe_key))
     finally:
         release.set()
+
+
+async def test_a_connection_with_many_partitions_takes_spare_destinations_and_returns_them(cluster, monkeypatch):
+    monkeypatch.setattr("api.kafka.records.repeated_produce.OWN_DESTINATIONS", 2)
+    topic = await cluster.create("t", partitions=6)
+    client = await RawClient.connect(cluster.nodes[0].listener.port)
+    requests = [produce(topic.topic_id, b"v", partition=partition, acks=1) for partition in range(6)]
+    await known(client, requests[0])
+    context = only_connection(cluster).listener.context
+    context.spare_destinations = 3
+    for _ in range(2):
+        WAYS.clear()
+        for request in requests:
+            assert 0 == produced(await client.ask(ApiKey.PRODUCE, request)).error_code
+    assert (5, 1, 0) == (WAYS["short"], WAYS["usual"], context.spare_destinations)
+    client.writer.close()
+    await until(lambda: context.spare_destinations == 3)
+
+
+async def test_five_requests_in_flight_are_a_full_window(cluster, client, monkeypatch):
+    topic = await cluster.create("t", partitions=5)
+    await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"alone"))
+    fetches, may_sync, run = only_connection(cluster).listener.context.fetches, threading.Event(), LogSync.run
+    monkeypatch.setattr(LogSync, "run", lambda sync: (may_sync.wait(30), run(sync)))
+    for before in (0, 1):  # the usual way, and the short one
+        assert before == fetches.full_windows
+        for partition in range(5):
+            client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v", partition=partition))
+        await until(lambda before=before: fetches.full_windows > before)
+        may_sync.set()
+        for _ in range(5):
+            await client.answer()
+        may_sync.clear()
+    may_sync.set()

@@ -9,6 +9,7 @@ import pytest
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.fetches.partition_fetches import FetchSet, PartitionFetches
+from broker.fetches.refills import WAIT_S_MAX
 from broker.replication.divergence import EpochEnd
 from broker.replication.replica import Fetched
 from logstore.log_answers import LogSlice
@@ -30,6 +31,7 @@ class FakeReplica:
     end_once_synced: int = 0
     earliest_offset: int = 0
     is_leader: bool = True
+    is_in_sync: bool = False
     refusal: RefusedError | None = None
     diverging: EpochEnd | None = None
     reads: int = 0
@@ -48,6 +50,12 @@ class FakeReplica:
 
     def confirmation(self) -> None:
         """No other broker could lead."""
+
+    def is_up_to_end(self, broker_id, leader_epoch, fetch_offset):
+        return self.is_leader and self.is_in_sync and self.acknowledged[-1:] == [fetch_offset] == [self.log_end_offset]
+
+    def offsets_only(self, offset):
+        return Fetched(LogSlice(b"", offset, offset), self.high_watermark, 0, self.log_end_offset)
 
     def resign(self) -> None:
         self.is_leader = False
@@ -374,3 +382,67 @@ async def test_waiting_fetches_are_answered_when_the_node_stops():
 async def test_a_fetch_without_max_wait_is_answered_at_once(max_wait_ms):
     world = World(1)
     assert {} == counts(world.fetch(world.set(), max_wait_ms=max_wait_ms))
+
+
+async def acknowledging_follower(world: World, sent: range) -> FetchSet:
+    """Return a follower's session that has got a record of each of these partitions, and is about to acknowledge."""
+    fetched = world.set(follower=FOLLOWER)
+    fetched.watch()
+    for index in sent:
+        world.replicas[index].append(committed=False)
+    assert dict.fromkeys(sent, 1) == counts(world.fetch(fetched, max_wait_ms=500))
+    fetched.add(TOPIC, [(index, ReadPosition(1, 1 << 20)) for index in sent])
+    return fetched
+
+
+@pytest.mark.parametrize("is_in_sync", [True, False])
+async def test_a_follower_that_is_in_sync_gets_a_high_watermark_without_a_read(is_in_sync):
+    world = World(2)
+    replica = world.replicas[0]
+    replica.is_in_sync = is_in_sync
+    fetched = await acknowledging_follower(world, range(1))
+    waiting = world.fetch(fetched, max_wait_ms=500)
+    reads = replica.reads
+    replica.high_watermark = 1
+    world.purgatory.advance(replica.high_watermark_key, 1)
+    world.replicas[1].append(committed=False)
+    assert {0: 1, 1: 0} == {
+        partition.index: answered.fetched.high_watermark for partition, answered in (await waiting).items()
+    }
+    world.fetch(fetched)
+    assert (0 if is_in_sync else 2) == replica.reads - reads, "S8: a replica joins only by a fetch that counts"
+
+
+async def test_the_requests_of_a_full_window_go_to_a_follower_in_one_round(monkeypatch):
+    monkeypatch.setattr("broker.fetches.refills.WAIT_S_MAX", 60)
+    monkeypatch.setattr("broker.fetches.refills.WAIT_ROUNDS", 1e12)
+    world = World(10)
+    fetched = await acknowledging_follower(world, range(2))
+    for replica in world.replicas[2:5]:
+        replica.append(committed=False)
+    world.fetches.full_windows += 1
+    waiting = world.fetch(fetched, max_wait_ms=4_000)
+    assert [1] == world.replicas[0].acknowledged[-1:], "the acknowledgement does not wait"
+    for replica in world.replicas[5:7]:
+        for _ in range(3):
+            await asyncio.sleep(0)
+        assert not waiting.done()
+        replica.append(committed=False)
+    for _ in range(3):
+        await asyncio.sleep(0)
+    assert dict.fromkeys(range(2, 7), 1) == counts(waiting.result())
+
+
+@pytest.mark.parametrize("is_window_full", [True, False])
+async def test_records_wait_for_refills_only_briefly_and_only_behind_a_full_window(is_window_full):
+    world = World(10)
+    fetched = await acknowledging_follower(world, range(2))
+    world.replicas[2].append(committed=False)
+    world.fetches.full_windows += is_window_full
+    fetched.refills.on_answer(2, 200, now_s=-1e6)
+    answers = world.fetch(fetched, max_wait_ms=4_000)
+    assert is_window_full == isinstance(answers, asyncio.Future)
+    if is_window_full:
+        await asyncio.sleep(2 * WAIT_S_MAX)  # timers run in their order, however late
+        answers = answers.result()
+    assert {2: 1} == counts(answers)

@@ -10,6 +10,7 @@ from typing import Any, Final
 import pytest
 
 from broker.replication.divergence import ReplicaLog
+from broker.replication.fetch_session import FetchSession
 from broker.replication.fetcher import FETCH_VERSION, GATHER_MS, GATHERED_BYTES_MAX, STALE_POLL_S, LeaderFetcher
 from broker.replication.follower import FetchPosition, PartitionFollower
 from broker.replication.leader_connection import open_connection
@@ -62,6 +63,25 @@ async def test_one_request_fetches_many_partitions(tmp_path: Path) -> None:
         ]
         await asyncio.gather(*sends)
         assert [[b"x%d" % p] for p in range(20)] == [values_of(two.replica(p)) for p in range(20)]
+
+
+async def test_a_partition_is_not_named_again_for_a_new_high_watermark(tmp_path: Path, monkeypatch) -> None:
+    named, want = [], FetchSession.want
+    monkeypatch.setattr(FetchSession, "want", lambda *given: (named.append(given), want(*given)))
+    async with brokers(tmp_path, max_wait_ms=20) as (one, two, three):
+        state = state_of((1, 2, 3))
+        leader, follower = one.lead(state), two.follow(one, state)
+        await leader.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=20_000)
+
+        def offsets_named() -> list[int]:
+            return [position.fetch_offset for session, _, position in named if session is named[0][0]]
+
+        await until(lambda: 1 in offsets_named())
+        three.follow(one, state)
+        await until(lambda: follower.high_watermark == 1)
+        await leader.append(batch(b"b"), acks=ACKS_ALL, timeout_ms=20_000)
+        assert [b"a", b"b"] == values_of(follower), "S11: the position that was not named again is still in flight"
+        assert 1 == offsets_named().count(1)
 
 
 @pytest.mark.parametrize(
