@@ -76,17 +76,14 @@ class FetchedPartition:
         """Something changed that a waiting fetch must read."""
         self._fetch_set.unread.setdefault(self)
         waiting = self._fetch_set.waiting
-        if waiting is None:
-            return
-        if waiting.is_idle:
+        if waiting is not None and waiting.is_idle:
             waiting.end_soon()
-        else:
+        elif waiting is not None:
             waiting.on_change()
 
     def on_quiet_change(self) -> None:
         """Something changed that can wait for the next answer, unless that is seconds away."""
-        fetched, replica, position = self._fetch_set, self.replica, self.position
-        follower = fetched.follower
+        fetched, follower, replica, position = self._fetch_set, self._fetch_set.follower, self.replica, self.position
         if (
             follower is not None
             and replica is not None
@@ -415,21 +412,13 @@ class _Reading:
         """Return how long this follower's answer should wait for more appends; 0 if it should not."""
         if self.must_answer or self.rest:
             return 0.0
-        return self.fetched.refills.on_fetch(self._filled_count(), self._size_bytes, full_windows, now_s)
+        return self.fetched.refills.on_fetch(self.answers.values(), self._size_bytes, full_windows, now_s)
 
     def conclude(self, now_s: float) -> Answers:
         """Return the results, which are sent now."""
         if self.fetched.follower is not None:
-            self.fetched.refills.on_answer(self._filled_count(), self._size_bytes, now_s)
+            self.fetched.refills.on_answer(self.answers.values(), self._size_bytes, now_s)
         return self.answers
-
-    def _filled_count(self) -> int:
-        """The number of partitions whose result has records."""
-        count = 0
-        for answered in self.answers.values():
-            if answered.fetched is not None and len(answered.fetched.slice.data):
-                count += 1
-        return count
 
     @property
     def lacks_own_sync(self) -> bool:
@@ -490,11 +479,10 @@ class _Reading:
 
     def _add_moved(self) -> None:
         """Add the offsets of the partitions that need no read. Any other change has made a partition `unread`."""
-        fetched = self.fetched
-        moved, fetched.moved = fetched.moved, {}
+        moved, self.fetched.moved = self.fetched.moved, {}
         for partition in moved:
             replica = partition.replica
-            if replica is not None and partition not in fetched.unread:
+            if replica is not None and partition not in self.fetched.unread:
                 self.answers[partition] = FetchResult(replica.offsets_only(partition.position.fetch_offset), None)
 
     def _doubt(self, partition: FetchedPartition, answered: FetchResult) -> None:

@@ -10,7 +10,10 @@ Invariants: no record waits unless a producer has filled its window since the fo
 more than `WAIT_S_MAX`. The fetch is counted before the wait, so no acknowledgement waits (S2).
 """
 
+from collections.abc import Iterable
 from typing import Final
+
+from broker.fetches.fetch_values import FetchResult
 
 WINDOW_REQUESTS: Final = 5
 PARTITIONS_MIN: Final = 3
@@ -36,22 +39,30 @@ class Refills:
         self._answered_s = 0.0
         self._full_windows = 0
 
-    def on_answer(self, partitions_count: int, size_bytes: int, now_s: float) -> None:
-        """The follower is sent records of so many partitions."""
-        self.expected_count, self._size_bytes, self._answered_s = partitions_count, size_bytes, now_s
+    def on_answer(self, results: Iterable[FetchResult], size_bytes: int, now_s: float) -> None:
+        """The follower is sent these results, with `size_bytes` of records."""
+        self.expected_count, self._size_bytes, self._answered_s = _filled_count(results), size_bytes, now_s
 
-    def on_fetch(self, partitions_count: int, size_bytes: int, full_windows: int, now_s: float) -> float:
+    def on_fetch(self, results: Iterable[FetchResult], size_bytes: int, full_windows: int, now_s: float) -> float:
         """Return the longest wait for `expected_count` more appends; 0 if there should be none.
 
-        The next answer has `size_bytes` in so many partitions already. `full_windows` grows whenever a producer fills
-        its window.
+        The next answer has these results already. `full_windows` grows whenever a producer fills its window.
         """
         was_window_full, self._full_windows = full_windows != self._full_windows, full_windows
         if (
             was_window_full
             and self.expected_count > 0
-            and PARTITIONS_MIN <= self.expected_count + partitions_count <= PARTITIONS_MAX
+            and PARTITIONS_MIN <= self.expected_count + _filled_count(results) <= PARTITIONS_MAX
             and self._size_bytes + size_bytes <= ROUND_BYTES_MAX
         ):
             return min(WAIT_ROUNDS * (now_s - self._answered_s), WAIT_S_MAX)
         return 0.0
+
+
+def _filled_count(results: Iterable[FetchResult]) -> int:
+    """Return the number of results that have records."""
+    count = 0
+    for result in results:
+        if result.fetched is not None and len(result.fetched.slice.data):
+            count += 1
+    return count

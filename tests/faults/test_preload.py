@@ -185,3 +185,27 @@ def test_the_modules_that_use_a_disk_make_no_call_that_the_library_does_not_see(
         text = (Path(__file__).resolve().parents[2] / module).read_text(encoding="utf-8")
         assert set(re.findall(r"\bos\.([a-z_]+)", text)) <= seen | changes_nothing, module
         assert "mmap" not in text, module
+
+
+KERNEL_SYNC = """
+import asyncio
+sys.path[:0] = {path!r}
+from broker.disks.kernel_syncs import KernelSyncs
+file = os.open("data/log", os.O_RDWR)
+os.pwrite(file, b"synced", 0)
+queue = KernelSyncs(asyncio.new_event_loop())
+is_begun = queue.begin([file])
+os.pwrite(file, b"lost", 6)
+print(queue.take_results(waits=True)[0][1] if is_begun else "refused")
+"""
+
+
+def test_s19_the_syncs_that_the_kernel_runs_are_seen_and_can_fail_too(node: Path):
+    calls, body = FailingCalls(node), KERNEL_SYNC.format(path=sys.path)
+    (node / "data/log").touch()
+    if (error_number := run(calls, node, body, with_journal=True)) == "refused":
+        pytest.skip("this system runs no syncs itself")
+    power_cut.cut(calls.journal, node, AllLost())
+    assert ("0", b"synced") == (error_number, (node / "data/log").read_bytes())
+    calls.fail_syncs(DATA, errno.EIO)
+    assert str(errno.EIO) == run(calls, node, body)

@@ -2,17 +2,12 @@
 
 import asyncio
 import contextlib
-import errno
 import os
 import sys
 
 import pytest
 
 from broker.disks.kernel_syncs import RUNNING_MAX, KernelSyncs
-from tests.faults import power_cut
-from tests.faults.battlefield import calls_can_fail
-from tests.faults.preload import DATA, FailingCalls
-from tests.faults.test_preload import AllLost, run
 from tests.waiting import until
 
 
@@ -50,29 +45,3 @@ async def test_an_unknown_processor_leaves_all_syncs_to_threads(monkeypatch):
     monkeypatch.setattr("broker.disks.kernel_syncs.CALL_NUMBERS", {})
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made:
         assert (0, []) == (made.begin([1]), made.take_results(waits=True))
-
-
-SYNC_AND_WRITE = """
-import asyncio
-sys.path[:0] = {path!r}
-from broker.disks.kernel_syncs import KernelSyncs
-file = os.open("data/log", os.O_RDWR | os.O_CREAT)
-os.fsync(os.open("data", os.O_RDONLY)) if {syncs_name} else None
-os.pwrite(file, b"synced", 0)
-queue = KernelSyncs(asyncio.new_event_loop())
-queue.begin([file])
-os.pwrite(file, b"lost", 6)
-print(queue.take_results(waits=True)[0][1])
-"""
-
-
-@pytest.mark.skipif(not calls_can_fail(), reason="needs Linux and a C compiler")
-@pytest.mark.usefixtures("queue")
-async def test_s19_the_fault_campaigns_see_these_syncs_and_can_fail_them(tmp_path):
-    (tmp_path / "data").mkdir()
-    calls = FailingCalls(tmp_path)
-    assert "0" == run(calls, tmp_path, SYNC_AND_WRITE.format(path=sys.path, syncs_name=True), with_journal=True)
-    power_cut.cut(calls.journal, tmp_path, AllLost())
-    assert b"synced" == (tmp_path / "data/log").read_bytes()
-    calls.fail_syncs(DATA, errno.EIO)
-    assert str(errno.EIO) == run(calls, tmp_path, SYNC_AND_WRITE.format(path=sys.path, syncs_name=False))

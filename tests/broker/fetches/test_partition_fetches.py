@@ -439,7 +439,6 @@ async def test_records_wait_for_refills_only_briefly_and_only_behind_a_full_wind
     fetched = await acknowledging_follower(world, range(2))
     world.replicas[2].append(committed=False)
     world.fetches.full_windows += is_window_full
-    fetched.refills.on_answer(2, 200, now_s=-1e6)
     answers = world.fetch(fetched, max_wait_ms=4_000)
     assert is_window_full == isinstance(answers, asyncio.Future)
     if is_window_full:
