@@ -249,7 +249,6 @@ def main() -> None:
     if chosen.pairs < 1 or chosen.seconds <= 0:
         options.error("--pairs and --seconds must be above 0")
     commands = [KRAFT] if chosen.against is None else [KRAFT, str(chosen.against.resolve() / ".venv/bin/kraft")]
-    table: list[dict[str, object]] = []
     with ExitStack() as stack:
         clusters = [
             stack.enter_context(cluster(3, directory=chosen.directory, kraft=kraft)).nodes for kraft in commands
@@ -261,8 +260,8 @@ def main() -> None:
                 created.add(row.partitions)
                 for nodes in clusters:
                     create(nodes, row.partitions)
-            table += lines(name, measure(clusters, row, pairs=chosen.pairs, seconds=chosen.seconds))
-    show("keyed records of 1 KiB, three nodes, acks=all", table, as_json=chosen.json)
+            runs = measure(clusters, row, pairs=chosen.pairs, seconds=chosen.seconds)
+            show("keyed records of 1 KiB, three nodes, acks=all", lines(name, runs), as_json=chosen.json)
 
 
 if __name__ == "__main__":
