@@ -1,12 +1,9 @@
 """What a fetch asks for, and what it gets of a partition."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from broker.replication.replica import Fetched
 from wire.errors import RefusedError
-
-IDLE_WAIT_MS: Final = 5_000
-"""How long a follower that has nothing to copy offers to wait. A leader takes such a fetch for an idle follower's."""
 
 
 class ReadPosition(NamedTuple):

@@ -26,8 +26,9 @@ from uuid import UUID
 from broker.access.identity import Identity
 from broker.access.read_rights import ReadRights
 from broker.async_purgatory import AsyncPurgatory
-from broker.fetches.fetch_values import IDLE_WAIT_MS, FetchBounds, FetchResult, Follower, ReadPosition
+from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.fetches.refills import Refills
+from broker.replication.fetch_settings import IDLE_WAIT_MS
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
 from broker.replication.replica import Fetched, Replica
 from metadata.image import Image

@@ -13,6 +13,9 @@ from wire.connection import ReceiveBuffers
 
 RECEIVE_BYTES_KEPT_MAX: Final = 16 << 20
 
+IDLE_WAIT_MS: Final = 5_000
+"""How long a follower that has nothing to copy offers to wait. A leader takes such a fetch for an idle follower's."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchSettings:

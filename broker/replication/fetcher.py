@@ -18,10 +18,9 @@ from typing import Final
 from uuid import UUID
 
 from broker.event_log import logger
-from broker.fetches.fetch_values import IDLE_WAIT_MS
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetch_session import FetchSession, Key, SessionRequest
-from broker.replication.fetch_settings import FetchSettings
+from broker.replication.fetch_settings import IDLE_WAIT_MS, FetchSettings
 from broker.replication.follower import (
     Append,
     BackOff,
