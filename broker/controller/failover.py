@@ -8,11 +8,12 @@ Invariants: the watch begins at metadata version 5, because a node of an older r
 then ignores that broker's signs, so the next controller does not repeat the mistake (L3).
 """
 
+import math
 from typing import Final, NamedTuple
 
 from broker.node_context import NodeContext
 from metadata.delta import Delta
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Broker, Image
 
 HOLD_S: Final = 0.7
 """How long after the loss of a link an answer may wait for the successor of that node."""
@@ -42,13 +43,23 @@ class Failover:
         if is_allowed and (delta.metadata_version_changed or delta.changed_brokers):
             node.quorum.watch_for_deaths()
         for broker_id in delta.changed_brokers - {node.broker_id}:
-            broker = image.brokers.get(broker_id)
-            if broker is not None and broker.is_fenced_early:
-                self._early_fences.setdefault(broker_id, _EarlyFence(broker.epoch, node.loop.time()))
-            elif (fence := self._early_fences.pop(broker_id, None)) and broker and broker.epoch == fence.broker_epoch:
-                node.quorum.doubt_death(broker_id)
+            self._note_broker(broker_id, image.brokers.get(broker_id))
         if delta.changed_brokers or delta.changed_partitions:
             node.leader_changes.ring()
+
+    def _note_broker(self, broker_id: int, broker: Broker | None) -> None:
+        """Remember an early fence, and doubt the signs of a broker that returns from one in the same epoch."""
+        node, fence = self._node, self._early_fences.pop(broker_id, None)
+        if broker is None:
+            return
+        is_news = node.broker_epoch is not None  # a node that starts applies its log again, which may be weeks old
+        if fence is not None and fence.broker_epoch != broker.epoch:
+            fence = None
+        if broker.is_fenced_early:
+            seen_s = node.loop.time() if is_news else -math.inf
+            self._early_fences[broker_id] = fence or _EarlyFence(broker.epoch, seen_s)
+        elif fence is not None and is_news:
+            node.quorum.doubt_death(broker_id)
 
     def lately_fenced_ids(self) -> list[int]:
         """Return the brokers that were fenced early within `LISTED_S`."""

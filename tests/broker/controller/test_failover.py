@@ -1,14 +1,17 @@
 """Real nodes replace a dead one without its session, and stop believing a sign that has lied (S24, L3)."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from broker.controller import failover
 from broker.groups.host import OFFSETS_TOPIC
 from kraft.peers import transport as peer_transport
+from metadata.delta import Delta
 from metadata.image import SAFEGUARDS_METADATA_VERSION
 from tests.api.kafka.raw_client import RawClient
+from tests.broker.stand_in_node import stand_in_node
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.messages import ApiKey
@@ -101,6 +104,23 @@ async def test_after_one_false_sign_no_node_believes_the_next(three, monkeypatch
         deaths = transport_of(node).deaths
         await until(lambda deaths=deaths: victim.broker_id in deaths._refused_ids)
         assert not deaths.dead_ids
+
+
+@pytest.mark.parametrize(("own_epoch", "noted_ids"), [(None, []), (9, [2])])
+async def test_the_early_fences_in_the_old_log_of_a_starting_node_are_no_news(own_epoch, noted_ids):
+    doubted_ids = []
+    quorum = SimpleNamespace(on_deaths_change=lambda _: None, doubt_death=doubted_ids.append)
+    watch = failover.Failover(stand_in_node(quorum=quorum, broker_epoch=own_epoch))
+
+    def show(*, is_fenced_early):
+        brokers = {2: SimpleNamespace(epoch=5, is_fenced_early=is_fenced_early)}
+        image = SimpleNamespace(cluster_metadata_version=1, brokers=brokers)
+        watch.on_image_change(image, Delta(changed_brokers=frozenset({2})))
+
+    show(is_fenced_early=True)
+    assert noted_ids == watch.lately_fenced_ids()
+    show(is_fenced_early=False)
+    assert (noted_ids, []) == (doubted_ids, watch.lately_fenced_ids())
 
 
 async def test_the_question_for_a_coordinator_does_not_wait_behind_a_long_poll(tmp_path):
