@@ -183,6 +183,9 @@ class GroupHost(CoordinatorHost["GroupShard"]):
     ) -> NowOrLater[ChangeResult]:
         call: Call[ChangeResult] = Call()
         answer = self._ask(group_id, call, lambda core, _: core.offsets.delete_offsets(call, group_id, partitions))
+        if isinstance(answer, dict) and not any(answer.values()):
+            # S23: a success that has waited for no replica may have found nothing to delete, unlike a successor.
+            answer = self.shard(group_id).when_confirmed(answer)
         self.audit.delete_offsets(answer, group_id, partitions, requester)
         return answer
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Now, Write
+from broker.coordination.effects import Answer, Call, Now, Write
 from broker.coordination.shard import LOAD_RECORDS, Shard
 from broker.groups.coordinator import GroupCoordinator
 from broker.groups.log_events import EVENTS
@@ -120,11 +120,11 @@ class GroupShard(Shard[GroupCoordinator]):
         else:
             deliver(call, answer)
 
-    def when_confirmed(self, code: ErrorCode) -> NowOrLater[ErrorCode]:
-        """Return `code` once this shard is confirmed as the coordinator, or else NOT_COORDINATOR (S23)."""
+    def when_confirmed(self, answer: Answer) -> NowOrLater[Answer | ErrorCode]:
+        """Return `answer` once this shard is confirmed as the coordinator, or else NOT_COORDINATOR (S23)."""
         if (confirmation := self.replica.confirmation()) is None:
-            return code
-        return then(confirmation, lambda is_confirmed: code if is_confirmed else ErrorCode.NOT_COORDINATOR)
+            return answer
+        return then(confirmation, lambda is_confirmed: answer if is_confirmed else ErrorCode.NOT_COORDINATOR)
 
     def must_confirm(self, *, may_be_moved: bool) -> bool:
         """Whether another broker may coordinate by now, and have offsets that this shard lacks (T5).

@@ -173,7 +173,7 @@ class Replica(ReplicaRole):
         if expected_offset != log.log_end_offset:
             unexpected = ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
             await self.confirm()
-            raise unexpected
+            raise self._context.as_client_error(unexpected, self.name)
         for batch in batches:
             stamp(buffer, batch.position, base_offset=batch.base_offset, leader_epoch=leader.leader_epoch)
         try:

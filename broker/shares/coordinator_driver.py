@@ -263,9 +263,13 @@ class ShareCoordinatorDriver:
     ) -> None:
         with suppress(RefusedError):  # the core checks again, with what the leaders have reported now
             await self.check_unused(group_id)
+        shard, position = self._groups.shard(group_id), self._position(group_id)
         answer = self._ask(group_id, change)
+        has_written = shard.replica.log.log_end_offset > position
         audit(then(answer, _code_of))
         await _result(answer)
+        if not has_written:  # S23: a successor may have the state that this change is meant for
+            await shard.confirm()
 
     async def _drop(self, group_id: str, partitions: list[SharedPartition]) -> None:
         """Have leaders forget deleted states at once; one that misses the call is fenced at its next write."""

@@ -2,11 +2,16 @@
 
 import asyncio
 from contextlib import suppress
+from types import SimpleNamespace
+from uuid import uuid4
 
 import pytest
 
 from api.http.settings import HttpSettings
-from broker.leader_confirmations import LeaderConfirmations
+from broker.calls.handlers import CallHandlers
+from broker.groups.offsets import TopicPartition
+from broker.leader_confirmations import LeaderConfirmations, ListLeaderEpochs
+from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.schemas.calls import GetSchemas, ListSubjects
 from broker.transactions.calls import AddPartitions, AwaitEnd, EndTransaction, InitProducer
@@ -17,6 +22,7 @@ from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.api.kafka.group_requests import commit, coordinator, joining
 from tests.api.kafka.messages import batch, fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import OPENED, RawClient
+from tests.broker.stand_in_node import stand_in_node
 from tests.broker.transactions.retries import retried
 from tests.clusters import RealCluster
 from tests.waiting import until
@@ -24,6 +30,7 @@ from wire.answer_errors import error_codes
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.delete_groups import DeleteGroupsRequest
+from wire.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
 from wire.messages.heartbeat import HeartbeatRequest
 from wire.messages.offset_fetch import OffsetFetchRequest
 from wire.messages.offset_for_leader_epoch import (
@@ -123,12 +130,26 @@ async def coordinator_refusals(member, producer):
     return [getattr(answer, "code", ErrorCode.NONE) for answer in answers]
 
 
+async def outcomes_without_a_write(member):
+    """The codes of commands that find nothing to change at this node; a successor might find something."""
+    node, client = member.node, await RawClient.connect(member.listener.port)
+    deleted = await result_of(node.groups.delete_offsets("g", [TopicPartition("copy", 0)], None))
+    forgotten = await client.ask(ApiKey.DELETE_SHARE_GROUP_OFFSETS, DeleteShareGroupOffsetsRequest("other"))
+    (moved,) = await asyncio.gather(node.shares.coordinator.copy_starts("jobs", {}, (), None), return_exceptions=True)
+    return [
+        *(deleted.values() if isinstance(deleted, dict) else [deleted]),
+        forgotten.error_code,
+        getattr(moved, "code", ErrorCode.NONE),
+    ]
+
+
 async def http_statuses(cluster, member):
     async def status(method, path, **how):
         async with cluster.client.request(method, cluster.url(path, node=member.node.broker_id), **how) as answer:
             return answer.status
 
     base, record = f"/v3/clusters/{cluster.cluster_id}", {"value": {"type": "STRING", "data": "x"}}
+    reached = {"only_forward": True, "offsets": [{"topic_name": "t", "partition_id": 0, "offset": 0}]}
     return await asyncio.gather(
         status("GET", f"{base}/topics/t/partitions/0/records?offset=9"),
         status("GET", f"{base}/topics/t/partitions/0/records?offset=9&max_bytes=0"),
@@ -139,6 +160,7 @@ async def http_statuses(cluster, member):
         status("POST", f"{base}/topics/copy/partitions/0/batches?expected_offset=0&end_offset=0"),
         status("GET", f"{base}/consumer-groups/g/offsets"),
         status("GET", f"{base}/consumer-groups/other"),
+        status("POST", f"{base}/consumer-groups/g/offsets:commit", json=reached),
     )
 
 
@@ -164,14 +186,16 @@ async def test_s23_final_answers_are_given_without_a_controller_but_not_by_a_rep
         *(ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_TXN_STATE, ErrorCode.INVALID_PRODUCER_ID_MAPPING),
         *[ErrorCode.NONE] * 4,
     ] == await coordinator_refusals(old, producer)
-    assert [416, 416, 412, 416, 409, 412, 200, 200, 404] == await http_statuses(cluster, old)
+    assert [416, 416, 412, 416, 409, 412, 200, 200, 404, 200] == await http_statuses(cluster, old)
+    assert [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE] == await outcomes_without_a_write(old)
 
     await fence_unnoticed(cluster, monkeypatch)
     assert cluster.replica.is_leader
     assert not cluster.replica.may_be_replaced, "by its session nothing has happened"
     assert [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 5 + [ErrorCode.NOT_COORDINATOR] * 5 == await kafka_refusals(old)
     assert [ErrorCode.NOT_COORDINATOR] * 7 == await coordinator_refusals(old, producer)
-    assert [503] * 9 == await http_statuses(cluster, old)
+    assert [503] * 10 == await http_statuses(cluster, old)
+    assert [ErrorCode.NOT_COORDINATOR] * 3 == await outcomes_without_a_write(old)
 
 
 async def test_requests_share_a_round_and_the_quorum_confirms_when_a_replica_is_silent(cluster, monkeypatch):
@@ -204,3 +228,14 @@ async def test_requests_share_a_round_and_the_quorum_confirms_when_a_replica_is_
     topic_id = (await cluster.controller.node.admin(alone, timeout_s=30)).topic_id
     await until(lambda: topic_id in node.image.topics)
     assert node.replica(topic_id, 0).confirmation() is None, "no other broker could be elected"
+
+
+async def test_a_replica_that_has_restarted_names_no_epoch_until_it_has_applied_its_own_registration():
+    """Until then its image may lack an election that its previous process has acted on."""
+    node, handlers = stand_in_node(broker_epoch=None), CallHandlers()
+    LeaderConfirmations(node, None, SimpleNamespace(incoming=handlers))
+    question = ListLeaderEpochs([(uuid4(), 0)])
+    with pytest.raises(RefusedError, match="is starting"):
+        await handlers.handle(question)
+    node.broker_epoch = 7
+    assert [-1] == await handlers.handle(question)

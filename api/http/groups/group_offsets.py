@@ -220,6 +220,8 @@ async def commit_forward(
     ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or replaces(one, old)}
     if ahead:
         await _commit_now(received, ahead, is_copy=True)
+    else:
+        await confirm_coordinator(received)  # at a successor the group may have been moved back
     return ahead
 
 

@@ -26,6 +26,7 @@ async def _delete(caller: Caller, request: DeleteShareGroupOffsetsRequest) -> De
     topic_ids = {one.topic_name: node.image.topic_ids.get(one.topic_name, NO_UUID) for one in request.topics}
     try:
         check_groups(node.image, "a share group")
+        await node.groups.shard(request.group_id).confirm()  # S23: a successor may have the group, or more topics
         known = node.shares.coordinator.group(request.group_id).states.keys() & topic_ids.values()
         await node.shares.coordinator.delete_topics(request.group_id, known, caller.identity)
     except (RefusedError, OutcomeUnknownError) as error:

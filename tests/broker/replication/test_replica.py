@@ -204,6 +204,17 @@ async def test_s15_a_leader_that_may_be_deposed_refuses_writes_with_a_retriable_
     assert 1 == replica.log.log_end_offset
 
 
+async def test_a_leader_that_may_be_deposed_does_not_refuse_a_copy_by_its_own_end(partition: Partition) -> None:
+    """Before metadata version 5 nothing confirms a leader, so its session must count."""
+    replica = partition.lead()
+    replica.log.config = LogConfig(mirror_source="elsewhere")
+    with pytest.raises(ExpectedOffsetError):
+        await replica.append_copied(bytearray(), [], expected_offset=7, timeout_ms=0)
+    partition.is_up_to_date = False
+    with pytest.raises(RefusedError, match="may not lead pay-0 any more"):
+        await replica.append_copied(bytearray(), [], expected_offset=7, timeout_ms=0)
+
+
 @pytest.mark.parametrize("trouble", ["no leader yet", "too few replicas", "full disk"])
 async def test_s1_no_batch_overtakes_a_refused_one_of_a_producer_that_the_log_may_have_forgotten(
     partition: Partition, trouble: str
