@@ -196,15 +196,17 @@ class Reconciler:
             )
         self._directories.check_online(topic_id, partition)
         key = (topic_id, partition)
-        if key in self._due or key not in self.replicas:
-            self._require_assigned(topic_id, partition)
-            self._due.pop(key, None)
-            try:
-                self._reconcile(topic_id, partition)
-            except RefusedError as refused:
-                if key not in self._refused:
-                    self._retry_later(key, refused)
-                raise
+        # Each request comes here, and each look-up hashes the topic's id in Python.
+        if not (self._due and key in self._due) and (replica := self.replicas.get(key)) is not None:
+            return replica
+        self._require_assigned(topic_id, partition)
+        self._due.pop(key, None)
+        try:
+            self._reconcile(topic_id, partition)
+        except RefusedError as refused:
+            if key not in self._refused:
+                self._retry_later(key, refused)
+            raise
         replica = self.replicas.get(key)
         if replica is None:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} holds no such replica")

@@ -101,7 +101,9 @@ class RequestBytes:
         """Count bytes that go into the answer; may refuse."""
         account = self._account
         account.check(count, account.answer_bytes, account.answer_bytes_max)
-        self.set_answer(self.answer_bytes + count)
+        account.held_bytes += count
+        account.answer_bytes += count
+        self.answer_bytes += count
 
     def set_answer(self, total: int) -> None:
         self._account.change_answers(total - self.answer_bytes)

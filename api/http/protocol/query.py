@@ -7,7 +7,7 @@ has the limits of an integer. Refuses (400, naming the parameter) unknown, repea
 from __future__ import annotations
 
 import re
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import unquote, unquote_to_bytes
 
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
 _IS_PLAIN: Final = re.compile(r"[\w=&,.-]*", re.ASCII).fullmatch
+_PAIRS: Final = re.compile(r"(?=[^&])([^&=]*)=?([^&]*)").findall
 
 
 class Query(Struct, kw_only=True):
@@ -46,7 +47,8 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
     values: dict[str, Any] = {}
     if raw:  # most requests have no query, and parsing one costs microseconds
         readers = _readers(kind)
-        for name, text in _pairs(raw) if _IS_PLAIN(raw) else request.query.items():
+        # Splitting a query without escapes costs a third of `request.query`.
+        for name, text in _PAIRS(raw) if _IS_PLAIN(raw) else request.query.items():
             if name in values:
                 raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
             if name not in readers:
@@ -71,11 +73,6 @@ def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
             if name in given
         }
     )
-
-
-def _pairs(raw: str) -> list[tuple[str, str]]:
-    """Split a query without escapes, at a third of the cost of `request.query`."""
-    return [pair.partition("=")[::2] for pair in raw.split("&") if pair]
 
 
 def check_no_query(request: web.Request) -> None:
@@ -118,8 +115,7 @@ def _readers(kind: type[Query]) -> dict[str, Reader]:
 def _reader_of(field: inspect.Field) -> Reader:
     match type_of(field):
         case inspect.IntType() as kind:
-            minimum, maximum = integer_limits(kind)
-            return lambda name, text, _raw: _integer(name, text, minimum, maximum)
+            return partial(_integer, *integer_limits(kind))
         case inspect.BoolType():
             return _flag
         case inspect.BytesType():
@@ -135,7 +131,7 @@ def _choice(name: str, text: str, allowed: Collection[Any]) -> str:
     return text
 
 
-def _integer(name: str, text: str, minimum: int, maximum: int) -> int:
+def _integer(minimum: int, maximum: int, name: str, text: str, _raw: str) -> int:
     value = parse_integer(text)
     if value is None:
         raise bad_request(f"{name} must be an integer, not {text[:SHOWN_MAX]!r}")

@@ -93,7 +93,7 @@ class FetchQuery(NamedTuple):
         return self.isolation == READ_COMMITTED
 
 
-class Batches(NamedTuple):
+class Batches(Struct, frozen=True, gc=False):
     """Whole batches; the first may begin before `start_offset`, where the client wants to start."""
 
     data: bytes | memoryview
@@ -181,14 +181,14 @@ async def fetch_batches(
         wanted = wanted._replace(max_bytes=max_bytes, min_bytes=min(wanted.min_bytes, max_bytes))
     failure: RefusedError | None = None
     try:
-        if (found := await _fetch_plainly(context, topic, partition, wanted)) is not None:
-            return found
+        if (batches := _fetch_plainly(context, topic, partition, wanted)) is not None:
+            return batches
     except RefusedError as refused:
         failure = refused
     return await _fetch_in_time(Target(context, topic, partition, may_forward), wanted, answer_by_s, failure)
 
 
-async def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: FetchQuery) -> Batches | None:
+def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: FetchQuery) -> Batches | None:
     """The short way for the usual fetch: this node leads, the records are there, and each offset has a visible one."""
     node, offset = context.node, wanted.offset
     if not isinstance(offset, int) or wanted.timestamp_ms is not None or not wanted.max_bytes or wanted.min_bytes > 1:
@@ -200,14 +200,10 @@ async def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted:
         return None
     replica = node.replica(topic.topic_id, partition)
     log = replica.log
-    if (
-        not log.log_start_offset <= offset < replica.high_watermark
-        or log.producers.has_transactions
-        or log.may_have_holes
-    ):
+    if not log.log_start_offset <= offset < log.high_watermark or log.producers.has_transactions or log.may_have_holes:
         return None
     max_offsets = ALL_OFFSETS if wanted.max_records == MAX_INT32 else wanted.max_records
-    fetched = await replica.fetch(offset, max_bytes=wanted.max_bytes, max_offsets=max_offsets)
+    fetched = replica.fetch_now(offset, max_bytes=wanted.max_bytes, max_offsets=max_offsets)
     return _as_batches(replica, fetched, offset, wanted, leader)
 
 

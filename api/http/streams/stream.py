@@ -12,7 +12,7 @@ from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
 from aiohttp import web
-from msgspec import Meta
+from msgspec import Meta, structs
 
 from api.http.access.quotas import ClientQuota
 from api.http.access.rights import client_rights
@@ -266,7 +266,9 @@ class RecordStream:
         check_connected(self._request)
         for batch in hits:
             check_connected(self._request)
-            await self._send_piece(Piece(at, batches._replace(data=batch.buffer, next_offset=batch.next_offset)))
+            await self._send_piece(
+                Piece(at, structs.replace(batches, data=batch.buffer, next_offset=batch.next_offset))
+            )
         held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset
         if self._now_s() - self._progress_s >= PROGRESS_S:
