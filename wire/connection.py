@@ -138,7 +138,7 @@ class ServerConnection:
             if (
                 api_key == last.api_key
                 and version == last.api_version
-                and bytes(frame[_REQUEST_IDS.size : end]) == client
+                and frame[_REQUEST_IDS.size : end].tobytes() == client
             ):
                 header = RequestHeader(api_key, version, correlation_id, last.client_id)
                 return RequestFrame(header, frame[end:], LENGTH_BYTES + len(frame))

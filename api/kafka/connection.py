@@ -297,6 +297,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _add_answer(self, header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]) -> int:
         """Add the answer to `out` and return its size, or let it wait for its turn."""
+        if isinstance(answer, bytes) and not self._pending:  # a repeated Produce, whose answer is encoded already
+            out.append(answer)
+            self._on_answered(header.api_key, began_s)
+            return len(answer)
         if isinstance(answer, Message) and is_long_answer(answer):
             self._waiting_apis.add(header.api_key)
             answer = asyncio.ensure_future(encode_long_answer(self, header, answer))

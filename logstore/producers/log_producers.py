@@ -151,7 +151,8 @@ class LogProducers:
         state = self._state or self.state(segments)
         if not self.end_offset and segments[0].base_offset:
             self.take_snapshot(segments, placed[0].base_offset)  # stores that no producer was forgotten before
-        for batch, (_, base_offset, last_offset, timestamp_ms) in zip(batches, placed, strict=True):
+        for batch, place in zip(batches, placed, strict=True):
+            base_offset, last_offset, timestamp_ms = place.base_offset, place.last_offset, place.max_timestamp_ms
             if batch.producer_id >= 0:
                 abort = note_batch(state, batch, base_offset, last_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
                 if abort is not None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from logstore.files.disk import read_refusal, storage_refusal
 from logstore.files.open_files import OpenFile
@@ -38,13 +38,19 @@ INDEX_SLACK: Final = 8
 intervals."""
 
 
-class PlacedBatch(NamedTuple):
-    """A batch of an append: its position in the buffer, its offsets and its greatest timestamp."""
+class PlacedBatch:
+    """A batch of an append: its position in the buffer, its offsets and its greatest timestamp.
 
-    position: int
-    base_offset: int
-    last_offset: int
-    max_timestamp_ms: int
+    It is no NamedTuple, because compiled code would have to call the interpreter to make one.
+    """
+
+    __slots__ = ("base_offset", "last_offset", "max_timestamp_ms", "position")
+
+    def __init__(self, position: int, base_offset: int, last_offset: int, max_timestamp_ms: int) -> None:
+        self.position = position
+        self.base_offset = base_offset
+        self.last_offset = last_offset
+        self.max_timestamp_ms = max_timestamp_ms
 
 
 class Segment:
@@ -117,8 +123,8 @@ class Segment:
             self._cut_partial_write(f"only {written} of {len(buffer)} bytes could be written")
         self.size_bytes = start + written
         self.next_offset = next_offset
-        for position, _, last_offset, max_timestamp_ms in placed:
-            self.note_batch(start + position, last_offset, max_timestamp_ms)
+        for batch in placed:
+            self.note_batch(start + batch.position, batch.last_offset, batch.max_timestamp_ms)
 
     def note_batch(self, position: int, last_offset: int, max_timestamp_ms: int) -> None:
         """Update timestamps and indexes for a batch; an index entry is added at most every `index_interval_bytes`."""

@@ -73,7 +73,7 @@ class Destination:
         self._pack = Struct(f">{len(self._size)}si{len(self._before)}sqqq{len(self._after)}s").pack
 
     def is_named_by(self, frame: RequestFrame) -> bool:
-        return frame.header.api_key == produce.API_KEY and bytes(frame.body[: len(self.name)]) == self.name
+        return frame.header.api_key == produce.API_KEY and frame.body[: len(self.name)].tobytes() == self.name
 
     def batch_of(self, frame: RequestFrame) -> memoryview | None:
         """Return the batch of a request that begins with `name`; None if the request must take the usual way."""
@@ -114,7 +114,7 @@ def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryvie
     if is_flexible:
         size_bytes, start = _compact_size(body, start)
         end = start + size_bytes
-        if body[end : end + TAGS_BYTES] != NO_TAGS:
+        if body[end : end + TAGS_BYTES].tobytes() != NO_TAGS:  # a view compares itself slowly, item by item
             return None
     else:
         if len(body) < start + _LENGTH.size:
