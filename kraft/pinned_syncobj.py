@@ -9,7 +9,8 @@ tests/kraft/test_pinned_privates.py checks that the pinned version has every pri
 
 # ruff: noqa: N802 - the overridden names are the library's
 
-from typing import Any, Generic, TypeVar, overload
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 import pysyncobj.syncobj
 from pysyncobj import SyncObj, SyncObjConf
@@ -36,22 +37,21 @@ pysyncobj.syncobj.createJournal = _create_journal
 T = TypeVar("T")
 
 
-class Private(Generic[T]):
-    """A private attribute of SyncObj."""
+class Private(property, Generic[T]):
+    """A private attribute of SyncObj. A tick reads dozens of them, so a read runs no Python code."""
 
     def __init__(self, name: str) -> None:
-        self.name = PREFIX + name
+        self.name = private_name = PREFIX + name
+        super().__init__(attrgetter(private_name), lambda instance, value: setattr(instance, private_name, value))
 
-    @overload
-    def __get__(self, instance: None, owner: type) -> "Private[T]": ...
-    @overload
-    def __get__(self, instance: object, owner: type) -> T: ...
-    def __get__(self, instance: object | None, owner: type) -> "T | Private[T]":
-        # No cast(): every message comes here.
-        return self if instance is None else instance.__dict__[self.name]
+    if TYPE_CHECKING:
 
-    def __set__(self, instance: object, value: T) -> None:
-        instance.__dict__[self.name] = value
+        @overload  # type: ignore[override]  # narrower than those of `property`, which know no type
+        def __get__(self, instance: None, owner: type) -> "Private[T]": ...
+        @overload
+        def __get__(self, instance: object, owner: type) -> T: ...
+        def __get__(self, instance: object | None, owner: type) -> "T | Private[T]": ...
+        def __set__(self, instance: object, value: T) -> None: ...
 
 
 class PinnedSyncObj(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hints

@@ -4,12 +4,23 @@ from pysyncobj.node import Node
 
 
 class Voter(Node):  # type: ignore[misc]  # pysyncobj has no type hints
-    """Equal and hashed by node id."""
+    """Equal and hashed by node id.
 
+    Each tick looks voters up many times. The library's `id` is a property, which its comparison and hash call too.
+    """
+
+    __slots__ = ("id",)
     id: int
 
     def __init__(self, node_id: int) -> None:
         super().__init__(node_id)
+        object.__setattr__(self, "id", node_id)  # the library's own method refuses this name
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Node) and self.id == other.id
+
+    def __hash__(self) -> int:
+        return self.id
 
     def __str__(self) -> str:
         return f"voter {self.id}"
