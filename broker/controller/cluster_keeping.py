@@ -72,6 +72,8 @@ class ClusterKeeping:
     def on_image_change(self, _: Image, delta: Delta) -> None:
         if delta.changed_brokers or delta.broker_configs_changed or delta.metadata_version_changed:
             self._busy_until_ms = self._clock.monotonic_ms() + BUSY_FOR_MS
+        elif delta.created_topics and delta.changed_partitions.keys() <= delta.created_topics:
+            return  # a new topic has just been placed, and a decision looks at all topics: it can wait for `IDLE_S`
         self._soon.set()
 
     async def keep(self) -> None:

@@ -23,7 +23,7 @@ from broker.schemas.log_events import EVENTS
 from broker.schemas.turns import Owner, current_owner, working_for
 from broker.schemas.worker_process import WorkerProcess
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
-from metadata.topic_names import SCHEMAS_TOPIC, schema_log_in
+from metadata.topic_names import SCHEMAS_TOPIC, is_schema_log, schema_log_in
 from metadata.versions import check_version
 from schemas.errors import Code, RegistryError
 from wire.errors import ErrorCode, RefusedError
@@ -65,6 +65,8 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
         )
         self._log_id: UUID | None = None
         self._quorum_id: UUID | None = None
+        self._was_without_log = False
+        """Whether the image of the last `on_image_change` had no log of schemas."""
         self._searched: object = None
         """The topics among which the log was not found."""
         self._has_left: dict[str, bool] = {}
@@ -96,6 +98,9 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             self._log.info("schemas loaded", log=shard.replica.name, versions=count, seconds=seconds)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
+        if self._was_without_log and not any(map(is_schema_log, delta.created_topics)):
+            self._searched = image.topic_ids  # else each new topic would cost a search through all topics
+        self._was_without_log = self._topic_in(image) is None
         super().on_image_change(image, delta)
         if image.quorum_id != self._quorum_id:  # a recovery may have lost a part of the log
             self._quorum_id = image.quorum_id
