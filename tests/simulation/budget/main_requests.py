@@ -229,6 +229,12 @@ async def http_job(clients: Clients) -> Send:
     return send
 
 
+async def http_create(clients: Clients) -> Send:
+    """The topics of all earlier requests exist, so work that grows with their number shows."""
+    ask, numbers = await clients.http(1), itertools.count()
+    return lambda: ask("/topics", {"topic_name": f"created-{next(numbers)}", "replication_factor": 1})
+
+
 REQUESTS: Final[dict[str, Callable[[Clients], Awaitable[Send]]]] = {
     "produce of 1 record, acks=1, one replica": partial(produce, acks=1, replicas=1),
     "produce of 150 records, acks=all, one replica": partial(produce, acks=-1, replicas=1, records=150),
@@ -245,4 +251,5 @@ REQUESTS: Final[dict[str, Callable[[Clients], Awaitable[Send]]]] = {
     "HTTP read of 1 record": partial(http_read, records=1),
     "HTTP read of 100 records": partial(http_read, records=100),
     "HTTP job": http_job,
+    "HTTP creation of a topic": http_create,
 }
