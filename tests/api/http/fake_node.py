@@ -90,6 +90,10 @@ class FakeLog:
         """The first offset that the disk lost, and the one to read on from."""
         self.grown = asyncio.Condition()
 
+    @property
+    def high_watermark(self) -> int:
+        return self.log_end_offset
+
     def readable_end_offset(self, **_isolation) -> int:
         return self.log_end_offset
 
@@ -176,18 +180,22 @@ class FakeReplica:
     async def fetch(
         self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, max_offsets=ALL_OFFSETS, **_
     ) -> Fetched:
+        log, fetched = self.log, self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets)
+        if len(fetched.slice.data) >= min_bytes or not timeout_ms:
+            return fetched
+        try:
+            async with asyncio.timeout(timeout_ms / 1000), log.grown:
+                await log.grown.wait_for(lambda: len(self._read(offset, max_bytes, max_offsets).data) >= min_bytes)
+        except TimeoutError:
+            pass
+        return self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets)
+
+    def fetch_now(self, offset: int, *, max_bytes: int, max_offsets=ALL_OFFSETS) -> Fetched:
         log = self.log
         if not log.log_start_offset <= offset <= log.log_end_offset:
             raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.log_end_offset)
-        found = self._read(offset, max_bytes, max_offsets)
-        if len(found.data) < min_bytes and timeout_ms:
-            try:
-                async with asyncio.timeout(timeout_ms / 1000), log.grown:
-                    await log.grown.wait_for(lambda: len(self._read(offset, max_bytes, max_offsets).data) >= min_bytes)
-            except TimeoutError:
-                pass
-            found = self._read(offset, max_bytes, max_offsets)
-        return Fetched(found, log.log_end_offset, log.log_start_offset, log.log_end_offset, None, log.log_end_offset)
+        records = self._read(offset, max_bytes, max_offsets)
+        return Fetched(records, log.log_end_offset, log.log_start_offset, log.log_end_offset, None, log.log_end_offset)
 
     def _read(self, offset: int, max_bytes: int, max_offsets: int) -> LogSlice:
         data, following = b"", offset

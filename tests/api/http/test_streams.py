@@ -242,13 +242,13 @@ async def test_a_slow_reader_is_waited_for(api, monkeypatch):
     for _ in range(100):
         await send(api, b"x" * 400_000)
     reads = []
-    read = type(api.cluster.nodes[0].replica(api.cluster.image.topic("t").topic_id, 0)).fetch
+    read = type(api.cluster.nodes[0].replica(api.cluster.image.topic("t").topic_id, 0)).fetch_now
 
-    async def fetch(replica, offset, **limits):
+    def fetch_now(replica, offset, **limits):
         reads.append(offset)
-        return await read(replica, offset, **limits)
+        return read(replica, offset, **limits)
 
-    monkeypatch.setattr("tests.api.http.fake_node.FakeReplica.fetch", fetch)
+    monkeypatch.setattr("tests.api.http.fake_node.FakeReplica.fetch_now", fetch_now)
     async with stream_of(api, "offset=0") as events:
         seen = -1
         while seen != len(reads):  # until it reads no more
