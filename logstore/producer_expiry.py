@@ -19,6 +19,9 @@ EXPIRATION_MS: Final = 86_400_000
 CHECK_INTERVAL_MS: Final = 600_000
 PRODUCERS_MAX: Final = 100_000
 """In all logs of the directory: about 120 MB, ten times the limit of one log."""
+COUNTED_LOGS_PER_S: Final = 100
+COUNT_INTERVAL_S_MAX: Final = 10
+"""Counting the producers visits every log, also on an idle node. So many logs are counted less often."""
 
 
 class ProducerExpiry:
@@ -37,7 +40,7 @@ class ProducerExpiry:
         self.expiration_ms = expiration_ms
         self._producers_max = producers_max
         self._began_ms: int | None = None
-        self._checked_ms = 0
+        self._checked_ms = self._counted_ms = 0
 
     def tick(self, now_ms: int) -> None:
         """Call it about once a second; `now_ms` from a monotonic clock."""
@@ -48,7 +51,9 @@ class ProducerExpiry:
             self._checked_ms = uptime_ms
             for log in self._logs.values():
                 log.producers.expire(uptime_ms - self.expiration_ms)
-        self._limit()
+        if uptime_ms - self._counted_ms >= 1000 * min(len(self._logs) // COUNTED_LOGS_PER_S, COUNT_INTERVAL_S_MAX):
+            self._counted_ms = uptime_ms
+            self._limit()
 
     def _limit(self) -> None:
         """Remove the surplus from the logs that have the most producers."""
