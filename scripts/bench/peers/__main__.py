@@ -16,6 +16,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import textwrap
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -33,7 +34,7 @@ the share of its CPU time that still went into compiling."""
 
 
 def options() -> argparse.Namespace:
-    text = (__doc__ or "").format(rows=", ".join([*ONE_NODE, *THREE_NODES]))
+    text = (__doc__ or "").format(rows=textwrap.fill(", ".join([*ONE_NODE, *THREE_NODES]), 110, break_on_hyphens=False))
     parser = argparse.ArgumentParser(
         prog="python -m scripts.bench.peers", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -65,10 +66,11 @@ def measure(
             servers = Servers(folder, nodes, stack, absent)
             for name in wanted:
                 print(f"bench: {name} ...", file=sys.stderr, flush=True)
-                row = rows[name](servers)
-                for line in compare(row, rounds=chosen.rounds, seconds=chosen.seconds, warm_up_s=chosen.warm_up):
-                    print(f"bench: | {' | '.join(line.values())} |", file=sys.stderr, flush=True)
-                    lines.append(line)
+                with servers.of_row:
+                    row = rows[name](servers)
+                    for line in compare(row, rounds=chosen.rounds, seconds=chosen.seconds, warm_up_s=chosen.warm_up):
+                        print(f"bench: | {' | '.join(line.values())} |", file=sys.stderr, flush=True)
+                        lines.append(line)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     return lines

@@ -4,11 +4,13 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, nats, queue_loads, rabbitmq, redis
+from scripts.bench.partitions import LibraryClient
+
+from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, keyed_loads, nats, queue_loads, rabbitmq, redis
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import NEVER, batch_of, create_topic
 from scripts.bench.peers.processes import AbsentError, Server
@@ -18,6 +20,8 @@ KIB: Final = 1024
 IN_FLIGHT: Final = 5
 BACKLOG: Final = 100_000
 """Records of 1 KiB that are read."""
+KEYED_PER_S: Final = {16: 2_000, 100: 2_000, 1_000: 1_000}
+"""By the number of partitions, the steady rate at which latency is measured."""
 Starter = Callable[[Path], AbstractContextManager[Server]]
 OTHERS: Final[Mapping[str, Starter]] = {
     "NATS": nats.nats,
@@ -36,6 +40,12 @@ class Servers:
         self._stack = stack
         self._absent = absent
         self._running: dict[str, Server] = {}
+        self.of_row = ExitStack()
+        """What ends with the current row, so that it does not burden the next one."""
+
+    @cached_property
+    def java_client(self) -> keyed_loads.JavaClient:
+        return self._stack.enter_context(keyed_loads.java_client())
 
     def kafka_protocol(self) -> list[Server]:
         """Kraft, and Kafka if it is here."""
@@ -254,6 +264,29 @@ def latency(servers: Servers) -> Row:
     return Row(title=title, unit="ms", sides=sides, lower_is_better=True)
 
 
+def keyed(servers: Servers, *, partitions: int, by_java: bool, per_s: int | None) -> Row:
+    """The median latency at a steady rate, or without `per_s` the highest rate."""
+
+    def measure(write: Callable[..., keyed_loads.Run], seconds: float) -> Measured:
+        run = write(per_s=per_s, seconds=seconds)
+        return Measured(run.p50_ms if per_s else run.per_s, run.records)
+
+    sides = []
+    both = servers.kafka_protocol()
+    for server in both if len(both) > 1 else ():  # without Kafka there is no line, and no jar with Java's client
+        topic = servers.of_row.enter_context(keyed_loads.keyed_topic(server, partitions))
+        if by_java:
+            write = partial(servers.java_client.write, server, topic)
+        else:
+            client = LibraryClient(server.port, topic)
+            servers.of_row.callback(client.close)
+            write = partial(keyed_loads.write_by_library, client)
+        sides.append(Side(server=server, run=partial(measure, write), syncs=server.name == "Kraft"))
+    figure = f"p50 of {per_s:,} keyed records a second" if per_s else "highest rate of keyed records"
+    title = f"three nodes: {figure}, {partitions:,} partitions, {'Java' if by_java else 'librdkafka'}, `acks=all`"
+    return Row(title=title, unit="ms" if per_s else "/s", sides=sides, lower_is_better=bool(per_s))
+
+
 ONE_NODE: Final = {
     "start": start,
     "idle": idle,
@@ -272,4 +305,10 @@ THREE_NODES: Final[Mapping[str, Callable[[Servers], Row]]] = {
     "replicated-16k": partial(replicated, batch_kib=16),
     "replicated": partial(replicated, batch_kib=100),
     "latency": latency,
+    **{
+        f"keyed-{partitions}{client}{figure}": partial(keyed, partitions=partitions, by_java=bool(client), per_s=per_s)
+        for partitions, steady_per_s in KEYED_PER_S.items()
+        for client in ("", "-java")
+        for figure, per_s in (("", steady_per_s), ("-highest", None))
+    },
 }

@@ -1,0 +1,77 @@
+// The load of keyed_loads.py for Java's producer, which puts all waiting partitions of a broker into one request.
+//
+// Each line of the input asks for a run: the port, the topic, the records a second (0: as many as the servers take) and
+// the seconds. The line that answers it has the number of records, the seconds until the last answer, and the median
+// latency in ms. Runs share one JVM, so that the client is as warm for one server as for the other.
+
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.LockSupport;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+public class KeyedWrites {
+    static final int RECORDS_IN_FLIGHT_MAX = 5_000;
+    static final Random RANDOM = new Random(0);
+
+    public static void main(String[] arguments) throws Exception {
+        Map<String, KafkaProducer<byte[], byte[]>> producers = new HashMap<>();
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            String[] words = line.split(" ");
+            KafkaProducer<byte[], byte[]> producer = producers.computeIfAbsent(words[0], KeyedWrites::connect);
+            System.out.println(run(producer, words[1], Integer.parseInt(words[2]), Double.parseDouble(words[3])));
+        }
+    }
+
+    static KafkaProducer<byte[], byte[]> connect(String port) {
+        // Each waiting batch takes 16 KiB of the buffer, however few records it has.
+        Map<String, Object> settings = Map.of(
+            "bootstrap.servers", "127.0.0.1:" + port, "enable.idempotence", true, "linger.ms", 1,
+            "buffer.memory", 16_384L * RECORDS_IN_FLIGHT_MAX);
+        return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
+    }
+
+    static byte[] randomBytes(int count) {
+        byte[] bytes = new byte[count];
+        RANDOM.nextBytes(bytes);
+        return bytes;
+    }
+
+    static String run(KafkaProducer<byte[], byte[]> producer, String topic, int perSecond, double seconds)
+            throws InterruptedException {
+        producer.partitionsFor(topic);
+        byte[] value = randomBytes(1024);
+        List<Long> latencies = Collections.synchronizedList(new ArrayList<>());
+        Semaphore free = new Semaphore(RECORDS_IN_FLIGHT_MAX);
+        long began = System.nanoTime();
+        for (long count = 0; System.nanoTime() - began < seconds * 1e9; count++) {
+            // A latency counts from the moment at which the record was due, so a client that falls behind shows it.
+            long due = perSecond == 0 ? System.nanoTime() : began + count * 1_000_000_000L / perSecond;
+            while (System.nanoTime() < due) {
+                LockSupport.parkNanos(due - System.nanoTime());
+            }
+            free.acquire();
+            producer.send(new ProducerRecord<>(topic, randomBytes(8), value), (written, error) -> {
+                if (error != null) {
+                    System.out.println("a record was not written: " + error);
+                    Runtime.getRuntime().halt(1);
+                }
+                latencies.add(System.nanoTime() - due);
+                free.release();
+            });
+        }
+        free.acquire(RECORDS_IN_FLIGHT_MAX);
+        double took = (System.nanoTime() - began) / 1e9;
+        Collections.sort(latencies);
+        return latencies.size() + " " + took + " " + latencies.get(latencies.size() / 2) / 1e6;
+    }
+}
