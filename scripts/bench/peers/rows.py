@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.partitions import LibraryClient
-
 from scripts.bench.peers import c_loop, kafka_loads, kafka_servers, keyed_loads, nats, queue_loads, rabbitmq, redis
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import NEVER, batch_of, create_topic
