@@ -48,7 +48,13 @@ class AsyncClient(BaseClient):
     def _parts(self) -> Parts:
         # A forked child keeps its parent's parts untouched: closing them would change the parent's selector too.
         owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop())
-        parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(self._settings, AsyncRuntime()))
+        parts: Parts | None = owned.get(owner)
+        if parts is None:
+            # A program that runs a new loop for each call would otherwise keep the connections of all its loops.
+            for pid, loop in list(owned):
+                if pid == os.getpid() and loop.is_closed():
+                    owned.pop((pid, loop), None)
+            parts = owned[owner] = Parts(self._settings, AsyncRuntime())
         return parts
 
     @property

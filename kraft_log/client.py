@@ -109,7 +109,7 @@ class Client(BaseClient):
         start and the end are looked up when the first record is asked for. With `schema` a key or value that names a
         schema arrives as JSON.
         """
-        return _records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+        return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
     def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> Consumer:
         """Share the partitions of topics with the other members of a group, and go on where the group has stopped.
@@ -158,9 +158,22 @@ class Client(BaseClient):
         )
 
 
-def _records(reader: Reader) -> Iterator[Record]:
-    while (page := run(reader.next_page())) is not None:
-        yield from page
+class _Records:
+    """No generator, since one that has raised has ended for good, and a second loop would take that for the end."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._reversed_page: list[Record] = []
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Record:
+        while not self._reversed_page:
+            if (page := run(self._reader.next_page())) is None:
+                raise StopIteration
+            self._reversed_page = page[::-1]
+        return self._reversed_page.pop()
 
 
 class Consumer:

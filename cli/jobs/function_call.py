@@ -6,6 +6,7 @@ import sys
 import tempfile
 from typing import TYPE_CHECKING, NoReturn
 
+from cli.client.bootstrap import Server
 from cli.client.client_properties import certificates_in
 from cli.client.http_client import EXIT_CODES, HttpClient
 from cli.terminal.invocation import Invocation
@@ -25,7 +26,9 @@ def become_worker(
     drains: bool,
 ) -> NoReturn:
     """The new interpreter keeps the pid, so it gets the signals that are meant for the command."""
-    login, accesses = client.server.access.login, [server.access for server in client.servers]
+    # The new client has one login for all its servers, so it gets only those servers that this login is for.
+    servers = [server for server in client.servers if _login_of(server) == _login_of(client.server)]
+    login, accesses = client.server.access.login, [server.access for server in servers]
     files = {access.authority_file for access in accesses if access.authority_file is not None}
     texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
     orders: Orders = {
@@ -35,7 +38,7 @@ def become_worker(
         "concurrency": slots,
         "drain": drains,
         "quiet": invocation.quiet,
-        "servers": [server.url for server in client.servers],
+        "servers": [server.url for server in servers],
         "user": None if login is None else login.user,
         "password": None if login is None else login.read_password(),
         "authorities": certificates_in("".join(texts)),
@@ -56,3 +59,8 @@ def become_worker(
         os.set_inheritable(file.fileno(), True)  # noqa: FBT003 - the function takes no keyword
         arguments = [sys.executable, "-P", "-m", "kraft_log._call_worker", str(file.fileno())]
         os.execve(sys.executable, arguments, environment)  # noqa: S606 - this interpreter
+
+
+def _login_of(server: Server) -> object:
+    login = server.access.login
+    return login and (login.user, login.password_file)

@@ -91,7 +91,8 @@ class AsyncRuntime:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
         """See `Runtime`."""
-        task = asyncio.get_running_loop().create_task(work)
+        # Not `create_task`: an eager task factory would begin the work at once, while the caller holds its mutex.
+        task = asyncio.Task(work, loop=asyncio.get_running_loop())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         # A task that is cancelled before its first step would never run its `finally`.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 from kraft_log.core.runtime import Background
@@ -26,6 +27,7 @@ class OpenBatch:
         """After the block: one for each record, in their order."""
         self._writers = writers
         self._member = member
+        self._pid = os.getpid()
         self._entries: list[AtomicBatchRequestEntry] | None = None
 
     def send(
@@ -51,6 +53,10 @@ class OpenBatch:
 
     async def _end(self, *, is_clean: bool) -> None:
         entries, self._entries = self._entries if is_clean else None, None
+        if os.getpid() != self._pid:  # a forked child leaves the block too, and the batch is its parent's
+            if entries is not None:
+                raise RuntimeError("a batch is written by the process that has made it, and not by a forked child")
+            return
         if self._member is not None:
             answer = await Background(self._member.session.runtime, self._member.end_batch(entries)).result()
         else:

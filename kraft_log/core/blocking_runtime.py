@@ -22,6 +22,7 @@ T = TypeVar("T")
 
 IDLE_THREAD_S: Final = 60.0
 _FAILURES: Final = (OSError, http.client.HTTPException)
+_STREAM: Final = "application/x-ndjson"
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
@@ -109,8 +110,9 @@ class BlockingRuntime:
         if call.wait_s and self._on_long_poll is not None:
             self._on_long_poll(connection.sock, attempt.answer_s)
             connection.sock.settimeout(max(0.05, deadline_s - time.monotonic()))
-        response = connection.getresponse()
-        return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, response.read())
+        with connection.getresponse() as response:  # it owns the socket if the node closes the connection after it
+            body = _read_stream(response, deadline_s) if call.accept == _STREAM else response.read()
+        return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, body)
 
     def stop_waiting(self) -> None:
         """Let the nodes end all long polls; an answer on its way still arrives. A signal handler may call it."""
@@ -138,7 +140,12 @@ class BlockingRuntime:
         try:
             self._idle_threads.pop().put(work)
         except IndexError:
-            threading.Thread(target=self._serve, args=(work, self._closings_count), name="kraft", daemon=True).start()
+            thread = threading.Thread(target=self._serve, args=(work, self._closings_count), name="kraft", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:  # the process may have no more threads
+                work.close()
+                raise
         return lambda: None
 
     def _serve(self, work: Coroutine[Any, Any, None] | None, closings_count: int) -> None:
@@ -174,6 +181,16 @@ class BlockingRuntime:
         with contextlib.suppress(IndexError):
             while True:
                 self._idle_threads.pop().put(None)
+
+
+def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes:
+    """The socket's timeout alone would never end a stream that goes on sending."""
+    pieces = []
+    while piece := response.read1():
+        if time.monotonic() > deadline_s:
+            raise TimeoutError
+        pieces.append(piece)
+    return b"".join(pieces)
 
 
 def _take_open(idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnection | None:

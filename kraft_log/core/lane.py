@@ -140,12 +140,12 @@ class Lane:
     def add(self, parcel: Parcel) -> None:
         """Queue a parcel; its signal is set when it is written or has failed."""
         with self._mutex:
+            if self._busy_since_s is None:  # first, so that nothing is queued if no thread can be started
+                self._session.runtime.spawn(self._send_all())
+                self._busy_since_s = time.monotonic()
             self._waiting.append(parcel)
             self._last = parcel
             self.waiting_bytes += parcel.size
-            if self._busy_since_s is None:
-                self._session.runtime.spawn(self._send_all())
-                self._busy_since_s = time.monotonic()
 
     async def wait_until_idle(self) -> None:
         """Wait for all parcels that have been added."""

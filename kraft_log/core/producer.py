@@ -6,12 +6,22 @@ Invariant: concurrent sends reach their lanes in the order in which they began, 
 from __future__ import annotations
 
 import os
+import threading
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.lane import REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX, Identities, Lane, Parcel, Row, own_copy
+from kraft_log.core.lane import (
+    REQUEST_BYTES_MAX,
+    REQUEST_RECORDS_MAX,
+    STALLED_S,
+    Identities,
+    Lane,
+    Parcel,
+    Row,
+    own_copy,
+)
 from kraft_log.core.partitions import partition_for_key
 from kraft_log.core.runtime import Background
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
@@ -21,7 +31,7 @@ if TYPE_CHECKING:
     from kraft_log.core.session import Session
 
 WAITING_BYTES_MAX: Final = 32 * 2**20
-"""While so much waits for partitions that do not answer, further sends to them fail at once."""
+"""While so much waits for topics and partitions that do not answer, further sends to them fail at once."""
 GATHERING_S: Final = 0.1
 """`send_many` writes what it has gathered when a message arrives so much later than the first."""
 
@@ -39,12 +49,21 @@ class _Topic:
     def __init__(self, session: Session, identities: Identities, name: str) -> None:
         self.name = name
         self.look_up: Background[int] | None = None
-        self.waiters: list[None] = []
-        """An entry for each send that waits for the topic's size."""
+        self.look_up_began_s = 0.0
+        self.waiters_count = 0
+        """The sends that wait for the topic's size."""
+        self.waiting_bytes = 0
+        """The size of their records."""
+        self._mutex = threading.Lock()
         self.lanes: dict[int, Lane] = {}
         self._session = session
         self._identities = identities
         self._turn = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
+
+    def count_waiters(self, count: int, size: int) -> None:
+        with self._mutex:
+            self.waiters_count += count
+            self.waiting_bytes += size
 
     def lane(self, partition: int) -> Lane:
         lanes = self.lanes
@@ -75,12 +94,12 @@ class Producer:
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """See `Client.send`."""
         row, deadline_s = to_row(message, schema=schema), time.monotonic() + self._session.timeout_s
-        topic = self._topic(name)
-        count = await self._size(topic)
+        topic, size = self._topic(name), row.size
+        count = await self._size(topic, size)
         partition = message.partition
         if partition is None:
             partition = topic.any_partition(count) if row.key is None else partition_for_key(row.key, count)
-        parcel = self._add(topic.lane(partition), [row], row.size, deadline_s, schema=schema)
+        parcel = self._add(topic.lane(partition), [row], size, deadline_s, schema=schema)
         try:
             await parcel.ended.wait()
         except BaseException:
@@ -119,7 +138,7 @@ class Producer:
     ) -> list[tuple[Parcel, list[int]]]:
         """Write to all partitions at once; returns each parcel with the indexes of its rows."""
         deadline_s = time.monotonic() + self._session.timeout_s
-        count = await self._size(topic)
+        count = await self._size(topic, size)
         keyless = topic.any_partition(count)
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
@@ -141,7 +160,7 @@ class Producer:
     async def wait_until_idle(self) -> None:
         """Wait until every send that has begun has its outcome."""
         for topic in list(self._topics.values()):
-            while topic.waiters:
+            while topic.waiters_count:
                 await self._session.runtime.sleep(0.001)
             for lane in list(topic.lanes.values()):
                 await lane.wait_until_idle()
@@ -149,36 +168,47 @@ class Producer:
     def _topic(self, name: str) -> _Topic:
         return self._topics.get(name) or self._topics.setdefault(name, _Topic(self._session, self._identities, name))
 
-    async def _size(self, topic: _Topic) -> int:
+    async def _size(self, topic: _Topic, records_bytes: int) -> int:
         """All waiters go on in one turn of the event loop, in their order. With a lock, each would send alone."""
         session = self._session
-        if (count := session.known_size(topic.name)) is not None and not topic.waiters:
+        if (count := session.known_size(topic.name)) is not None and not topic.waiters_count:
             return count
-        topic.waiters.append(None)
+        look_up = None if topic.look_up is None or topic.look_up.ended.is_set() else topic.look_up
+        is_stalled = look_up is not None and time.monotonic() > topic.look_up_began_s + STALLED_S
+        if is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
+            raise _too_much_waits()
+        topic.count_waiters(1, records_bytes)
         try:
-            if count is not None:
+            # A reader may have learnt the size meanwhile. This send still joins the look-up, since earlier ones wait.
+            if look_up is None and count is not None:
                 await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
                 return count
-            look_up = topic.look_up
-            if look_up is None or look_up.ended.is_set():
+            if look_up is None:
+                topic.look_up_began_s = time.monotonic()
                 look_up = topic.look_up = Background(session.runtime, session.size(topic.name))
             return await look_up.result()
         except KraftError as error:
             raise own_copy(error) from error.__cause__
         finally:
-            topic.waiters.pop()
+            topic.count_waiters(-1, -records_bytes)
 
     def _add(self, lane: Lane, rows: list[Row], size: int, deadline_s: float, *, schema: bool) -> Parcel:
         parcel = Parcel(rows, size, deadline_s, schema, self._session.runtime.signal())
         if lane.is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
-            parcel.error = Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records wait for the cluster already")
+            parcel.error = _too_much_waits()
             parcel.ended.set()
         else:
             lane.add(parcel)
         return parcel
 
     def _waiting_bytes(self) -> int:
-        return sum(lane.waiting_bytes for topic in list(self._topics.values()) for lane in list(topic.lanes.values()))
+        topics = list(self._topics.values())
+        in_lanes = sum(lane.waiting_bytes for topic in topics for lane in list(topic.lanes.values()))
+        return in_lanes + sum(topic.waiting_bytes for topic in topics)
+
+
+def _too_much_waits() -> Unavailable:
+    return Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records wait for the cluster already")
 
 
 class _Run:

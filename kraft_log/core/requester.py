@@ -90,7 +90,14 @@ class Requester(Generic[S]):
             headers["Content-Type"] = call.content_type
         if self.user_agent is not None:
             headers["User-Agent"] = self.user_agent
-        if (authorization := self._credentials.authorization(server)) is not None:
+        try:
+            authorization = self._credentials.authorization(server)
+        except Exception as error:
+            if not attempts.is_in_doubt:
+                raise
+            # The error of a function for tokens must not hide that an earlier attempt may have been carried out.
+            raise NoAnswerError(server, f"its login has raised {type(error).__name__}", is_sent=False) from error
+        if authorization is not None:
             headers["Authorization"] = authorization
         headers.update(options.get("headers", {}))
         tls = self._credentials.tls_context(server) if server.scheme == "https" else None

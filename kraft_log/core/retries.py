@@ -6,6 +6,7 @@ changed something, every error is `OutcomeUnknown` (S15). No attempt and no paus
 
 from __future__ import annotations
 
+from http.client import responses
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
@@ -63,7 +64,8 @@ class Attempts:
         self._servers_count = servers_count
         self._timeout_s = options.get("timeout_s", timeout_s)
         self._deadline_s = now_s + self._timeout_s
-        self._is_in_doubt = False
+        self._began_s = now_s
+        self.is_in_doubt = False
         self._last_answer: Answer | None = None
         self._silences: list[NoAnswerError] = []
         """Since the last answer or pause."""
@@ -84,7 +86,9 @@ class Attempts:
     def on_silence(self, silence: NoAnswerError, now_s: float) -> Next:
         """The connection has failed, has broken or has timed out."""
         self._silences.append(silence)
-        self._is_in_doubt |= silence.is_sent and self._call.is_write
+        self.is_in_doubt |= silence.is_sent and self._call.is_write
+        if silence.is_sent:  # the wait that a long poll has asked for does not count against its timeout
+            self._deadline_s = min(now_s, self._began_s + self._call.wait_s) + self._timeout_s
         if silence.is_sent and not self._is_repeatable:
             self._last_answer = None
         elif now_s < self._deadline_s:
@@ -106,33 +110,37 @@ class Attempts:
         details = _details(answer)
         says_nothing = answer.status in _AFTER_ANYTHING and details.get("error_code") != DAMAGED
         is_unknown = details.get("outcome", "unknown" if says_nothing else None) in ("unknown", "written")
-        self._is_in_doubt |= is_unknown and self._call.is_write
+        self.is_in_doubt |= is_unknown and self._call.is_write
         may_retry = answer.status in _RETRIED and (self._is_repeatable or not is_unknown)
         pause_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else PAUSE_S
-        if may_retry and (self._options.get("retry", True) or self._is_in_doubt) and now_s + pause_s < self._deadline_s:
+        if may_retry and (self._options.get("retry", True) or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
             return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)  # this node may be cut off from the others
         raise self._answer_error(answer)
 
     def _answer_error(self, answer: Answer) -> KraftError:
         details = _details(answer)
-        kind = OutcomeUnknown if self._is_in_doubt else Unavailable if answer.status in _PASSING else Refused
-        error = kind(str(details.setdefault("message", f"the server answered {answer.status}")), answer.status, details)
+        kind = OutcomeUnknown if self.is_in_doubt else Unavailable if answer.status in _PASSING else Refused
+        plain = f"the server answered {answer.status} {responses.get(answer.status, '')}".rstrip()
+        details["message"] = str(details.get("message") or plain)
+        error = kind(details["message"], answer.status, details)
         error.retry_after_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else None
         return error
 
     def _silence_error(self) -> KraftError:
         # A failure of TLS says more than that another node is down.
         silence = max(reversed(self._silences), key=lambda failed: (failed.is_final, failed.is_of_tls))
+        if self._silences[-1].is_sent and not self._is_repeatable:  # the caller must learn of the lost answer
+            silence = self._silences[-1]
         tried = ", ".join(dict.fromkeys(str(failed.server) for failed in self._silences))
         if silence.is_final:
             message = f"the certificate at {tried} is not trusted: {silence.reason}"
         elif not silence.is_sent:
             message = f"can't connect to {tried} ({silence.reason})"
-        elif self._is_in_doubt:
+        elif self.is_in_doubt:
             message = f"no answer from {silence.server} to a request that it may have carried out: {silence.reason}"
         else:
             message = f"no answer from {silence.server}: {silence.reason}"
-        error = (OutcomeUnknown if self._is_in_doubt else Refused if silence.is_final else Unavailable)(message)
+        error = (OutcomeUnknown if self.is_in_doubt else Refused if silence.is_final else Unavailable)(message)
         error.__cause__ = silence
         return error
 

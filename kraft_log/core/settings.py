@@ -23,6 +23,7 @@ FIRST_HTTP_PORT: Final = 8082
 FIRST_KAFKA_PORT: Final = 9092
 PORTS_A_NODE: Final = 10
 _PASSWORD_FILE: Final = "sasl.password.file"  # noqa: S105 - a name, no password
+_VARIABLES_OF_KEYS: Final = {"bootstrap.servers": "KRAFT_BOOTSTRAP_SERVER", "sasl.username": "KRAFT_USER"}
 _SYNONYMS: Final = {
     "sasl.plain.username": "sasl.username",
     "sasl.plain.password": "sasl.password",
@@ -85,7 +86,7 @@ class BaseClient:
         """Describe a cluster. Nothing is sent until the first call.
 
         `servers`: HTTP listeners, as `"a:8082,b:8082"` or `"https://a:8082"`. Without them the client looks at
-        KRAFT_BOOTSTRAP_SERVER, `config_file` and the folder `kraft-data`, and then takes 127.0.0.1:8082.
+        `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and then takes 127.0.0.1:8082.
         `user` and `password`, or `token`: the login. A function is asked for the token before each request.
         `ca_file`: the authority to trust, in PEM. `certificate`: the client's own with its key, in one file or two.
         `tls`: a context to use in place of these two.
@@ -105,7 +106,7 @@ class BaseClient:
             config_file=config_file,
             timeout_s=timeout_s,
         )
-        self._parts_by_owner: dict[object, Any] = {}
+        self._parts_by_owner: dict[Any, Any] = {}
         """The `Parts` of each process, or event loop, that has used the client."""
 
     def __repr__(self) -> str:
@@ -138,8 +139,11 @@ class Settings:
             raise ValueError("give either tls, or ca_file and certificate")
         self.timeout_s = timeout_s
         self.finds_nodes = finds_nodes
-        config_file = config_file or environment.get("KRAFT_COMMAND_CONFIG")
-        config = _read_config(Path(config_file)) if config_file else {}
+        file = config_file or environment.get("KRAFT_COMMAND_CONFIG")
+        config = _read_config(Path(file)) if file else {}
+        if config_file:  # the environment may be about another cluster, which must not get this file's login
+            replaced = {variable for key, variable in _VARIABLES_OF_KEYS.items() if key in config}
+            environment = {name: value for name, value in environment.items() if name not in replaced}
         asks_for_tls = bool(tls or ca_file or certificate or config.get("security.protocol", "").endswith("SSL"))
         named = environment.get("KRAFT_BOOTSTRAP_SERVER") if servers is None else servers
         scheme = "https" if asks_for_tls else "http"

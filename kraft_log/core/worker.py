@@ -129,6 +129,7 @@ class Worker:
         self._is_stopping = False
         self._is_cancelled = False
         self._is_acquiring = True
+        self._has_blocked_loop = False
         self._failure: BaseException | None = None
         self._answered_s = time.monotonic()
         self._failing_since_s = math.inf
@@ -250,8 +251,12 @@ class Worker:
             self._slots[slot.receipt] = slot
         if self._is_cancelled:
             slot.verdict = _GIVE_BACK
-        else:
+            return
+        try:
             slot.cancel = self._handlers.spawn(self._run(slot))
+        except RuntimeError as error:  # no thread can be started; without a verdict the lock would be renewed for ever
+            slot.verdict = _GIVE_BACK
+            self._fail(error)
 
     async def _run(self, slot: _Slot) -> None:
         job = slot.job
@@ -263,6 +268,9 @@ class Worker:
                     self._fail(TypeError("the handler has returned a coroutine: use AsyncClient"))
                     raise Retry("its handler is async", delay_s=0)  # noqa: TRY301 - it must not be accepted
                 await result
+            elif self._handlers.can_await and not self._has_blocked_loop:
+                self._has_blocked_loop = True
+                _log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
             verdict = _ACCEPT
         except Reject as error:
             verdict = _Verdict("reject", _reason(str(error) or "rejected"))
@@ -273,7 +281,7 @@ class Worker:
         except BaseException as error:  # noqa: BLE001 - also `sys.exit` in a handler fails its job, and not the worker
             verdict = _GIVE_BACK
             if isinstance(error, Exception) or (job.has_lock and not self._is_cancelled):
-                verdict = _Verdict("release", _reason(f"{type(error).__name__}: {error}".removesuffix(": ")))
+                verdict = _Verdict("release", _reason(_described(error)))
                 _log.exception("%s failed, %s", _name(job), "given up" if job.is_last_delivery else "it will run again")
         slot.verdict = verdict
         self._has_news.set()
@@ -380,6 +388,12 @@ def _next_request(slots: list[_Slot], now_s: float) -> tuple[AcknowledgeRequest,
         if failure.reason is not None:
             request["reason"] = failure.reason
     return request, [*accepted, *failed, *due]
+
+
+def _described(error: BaseException) -> str:
+    with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
+        return f"{type(error).__name__}: {error}".removesuffix(": ")
+    return type(error).__name__
 
 
 def _reason(text: str) -> str:

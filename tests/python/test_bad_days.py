@@ -1,0 +1,246 @@
+"""Rare turns of events leave no wrong answer, no lock that is renewed for ever, and no login at the wrong server."""
+
+import asyncio
+import gc
+import json
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+import weakref
+
+import pytest
+
+from cli.client.bootstrap import Server
+from cli.client.http_client import HttpClient
+from cli.client.login import Login, ServerAccess
+from cli.jobs.function_call import become_worker
+from cli.terminal.invocation import Invocation
+from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
+from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.calls import Answer, Call
+from kraft_log.core.retries import Attempts, NoAnswerError
+from tests.python.both_clients import values
+
+BROKEN = NoAnswerError("b", "broken", is_sent=True)
+FORKING_IN_A_BATCH = """
+import os, signal, sys
+from kraft_log import Client
+servers, topic = sys.argv[1:]
+with Client(servers) as kraft, kraft.consume(topic, group=topic) as records:
+    with kraft.atomic(commit=records) as batch:
+        batch.send(topic, next(records).text + "b")
+        if (child := os.fork()) == 0:
+            signal.alarm(10)
+            sys.exit(0)  # leaves all blocks
+        assert os.waitpid(child, 0)[1] == 0
+    assert batch.is_written
+"""
+
+
+# ---- sends
+
+
+async def test_a_send_does_not_overtake_one_that_waits_for_the_topics_size(kraft_cluster, topic):
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        first = asyncio.create_task(kraft.send(topic, "a", key="k"))
+        for _ in range(3):  # until its look-up is on the way
+            await asyncio.sleep(0)
+        kraft._parts.session._sizes[topic] = 1, time.monotonic()  # as the look-up of a reader does
+        second = await kraft.send(topic, "b", key="k")
+        assert (0, 1) == ((await first).offset, second.offset)
+
+
+async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monkeypatch):
+    monkeypatch.setattr("kraft_log.core.producer.WAITING_BYTES_MAX", 2**20)
+    monkeypatch.setattr("kraft_log.core.producer.STALLED_S", -1, raising=False)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.2) as kraft:
+            errors = await asyncio.gather(*(kraft.send("t", bytes(600_000)) for _ in range(3)), return_exceptions=True)
+    assert [False, False, True] == ["wait for the cluster already" in str(error) for error in errors]
+
+
+async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):
+    """An eager factory would run a lane's first step inside `add`, where it waits for ever for the lane's mutex."""
+    names = []
+
+    def factory(loop, work, **keywords):
+        names.append(work.__qualname__)
+        return asyncio.Task(work, loop=loop, **keywords)
+
+    asyncio.get_running_loop().set_task_factory(factory)
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        await kraft.send(topic, "a")
+    assert not [name for name in names if name.startswith(("Lane.", "Background."))]
+
+
+def test_a_failing_token_does_not_hide_that_a_record_may_be_written(connect, proxy, topic, monkeypatch):
+    def authorization(settings, server):
+        if any("/records" in request for request in proxy.requests):
+            raise ConnectionError("the issuer of tokens is away")
+
+    monkeypatch.setattr("kraft_log.core.settings.Settings.authorization", authorization)
+    proxy.losses.append("/records")
+    with pytest.raises(OutcomeUnknown, match="ConnectionError"):
+        connect(proxy.address, timeout_s=2).send(topic, "a")
+
+
+def test_a_send_that_gets_no_thread_is_not_written_later(kraft_client, topic, monkeypatch):
+    def refuse(runtime, work):
+        work.close()
+        raise RuntimeError("can't start new thread")
+
+    kraft_client._parts.session._sizes[topic] = 1, time.monotonic() + 600
+    with monkeypatch.context() as patch:
+        patch.setattr(BlockingRuntime, "spawn", refuse)
+        with pytest.raises(RuntimeError, match="new thread"):
+            kraft_client.send(topic, "never")
+    kraft_client.send(topic, "a")
+    assert ["a"] == values(kraft_client.read(topic))
+
+
+def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster, topic):
+    kraft_client.send(topic, "a")
+    subprocess.run([sys.executable, "-c", FORKING_IN_A_BATCH, kraft_cluster.http_servers, topic], check=True)
+    assert ["a", "ab"] == values(kraft_client.read(topic))
+
+
+def test_an_async_client_forgets_event_loops_that_are_closed():
+    kraft = AsyncClient("127.0.0.1:1")
+
+    async def use():
+        kraft.read("t")
+        return weakref.ref(asyncio.get_running_loop())
+
+    first_loop = asyncio.run(use())
+    asyncio.run(use())
+    gc.collect()
+    assert first_loop() is None
+
+
+# ---- reads
+
+
+def test_a_read_goes_on_after_an_error_and_does_not_seem_to_be_at_its_end(kraft, topic, monkeypatch):
+    async def fail(*_, **__):
+        raise Unavailable("the cluster is away")
+
+    kraft.send_many(topic, list("ab"))
+    records = kraft.read(topic)
+    with monkeypatch.context() as patch:
+        patch.setattr("kraft_log.core.session.Session.request", fail)
+        with pytest.raises(Unavailable):
+            next(records)
+    assert ["a", "b"] == values(records)
+
+
+def test_the_method_of_a_stream_ends_although_records_keep_coming(kraft, kraft_client, topic):
+    has_ended = threading.Event()
+
+    def keep_sending():
+        while not has_ended.wait(0.02):
+            kraft_client.send(topic, "a")
+
+    sender = threading.Thread(target=keep_sending)
+    sender.start()
+    try:
+        with pytest.raises(Unavailable, match="timed out"):
+            kraft.api.using(timeout_s=0.4).stream_partition_records(topic, 0)
+        for _ in range(2):  # the connection serves the next request too
+            assert b'"a"' in kraft.api.stream_partition_records(topic, 0, offset="earliest", max_records=1)
+    finally:
+        has_ended.set()
+        sender.join()
+
+
+# ---- the rules for retries
+
+
+def test_a_long_poll_that_breaks_after_the_timeout_goes_to_another_node():
+    attempts = Attempts(Call("GET", "/", wait_s=120), {}, servers_count=2, timeout_s=30, now_s=0)
+    assert attempts.on_silence(BROKEN, 100).changes_node
+    assert attempts.answer_s(100) > 120
+    with pytest.raises(Unavailable):
+        attempts.on_silence(BROKEN, 151)
+
+
+def test_a_bad_certificate_of_one_node_does_not_hide_the_lost_answer_of_another():
+    write = Call("POST", "/", is_write=True, is_repeatable=False)
+    attempts = Attempts(write, {}, servers_count=2, timeout_s=30, now_s=0)
+    attempts.on_silence(NoAnswerError("a", "expired", is_sent=False, is_final=True), 1)
+    with pytest.raises(OutcomeUnknown, match="may have carried out"):
+        attempts.on_silence(BROKEN, 2)
+
+
+def test_the_page_of_a_proxy_is_named_by_its_status():
+    attempts = Attempts(Call("GET", "/"), {}, servers_count=1, timeout_s=30, now_s=0)
+    with pytest.raises(Unavailable, match="the server answered 502 Bad Gateway"):
+        attempts.on_refusal(Answer(502, {}, b"<html>"), 1)
+
+
+# ---- workers
+
+
+def test_an_exception_that_has_no_text_still_fails_its_job(kraft, topic):
+    class TextlessError(Exception):
+        def __str__(self):
+            return 404  # noqa: PLE0307 - the subject
+
+    def handle(job):
+        raise TextlessError
+
+    kraft.api.update_group_config_batch(topic, {"data": [{"name": "share.delivery.count.limit", "value": "2"}]})
+    kraft.api.update_group_config_batch(topic, {"data": [{"name": "share.retry.delays.ms", "value": "0"}]})
+    kraft.send(topic, "x")
+    kraft.work(topic, handle, group=topic, drain=True)
+    assert ["TextlessError"] == [row["reason"] for row in kraft.api.list_share_group_dead_letters(topic)["letters"]]
+
+
+def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatch):
+    start, deliveries = threading.Thread.start, []
+
+    def start_no_handler(thread):
+        if thread.name == "kraft" and thread._args[0].__qualname__ == "Worker._run":
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    kraft_client.send(topic, "x")
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", start_no_handler)
+        with pytest.raises(RuntimeError, match="new thread"):
+            kraft_client.work(topic, deliveries.append, group=topic, drain=True)
+    kraft_client.work(topic, deliveries.append, group=topic, drain=True)
+    assert [2] == [job.delivery_count for job in deliveries]
+
+
+async def test_an_async_worker_warns_of_a_handler_that_blocks(kraft_cluster, topic, caplog):
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        await kraft.send_many(topic, list("ab"))
+        await kraft.work(topic, lambda job: None, group=topic, drain=True)
+    assert 1 == caplog.text.count("the handler is not async")
+
+
+# ---- logins
+
+
+def test_a_file_that_the_program_names_goes_before_the_environment(tmp_path, monkeypatch):
+    (tmp_path / "own").write_text("bootstrap.servers=own:9092\nsasl.username=own\nsasl.password=sesame\n")
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", "other:8082")
+    monkeypatch.setenv("KRAFT_USER", "other")
+    kraft = Client(config_file=tmp_path / "own")
+    expected = Client("own:8082", user="own", password="sesame")
+    assert (repr(expected), expected._settings._basic) == (repr(kraft), kraft._settings._basic)
+
+
+def test_a_called_function_gets_only_the_servers_that_its_login_is_for(monkeypatch):
+    def show_orders(program, arguments, environment):
+        raise SystemExit(json.loads(os.read(int(arguments[-1]), 2**16))["servers"])
+
+    monkeypatch.setattr(os, "execve", show_orders)
+    own = [Server("https", "127.0.0.1", port, ServerAccess(Login("admin", _password="sesame"))) for port in (1, 2)]
+    client = HttpClient([*own, Server("http", "other", 3)])
+    with pytest.raises(SystemExit) as end:
+        become_worker(Invocation(), client, "app:run", ["t"], "g", slots=1, drains=False)
+    assert ["https://127.0.0.1:1", "https://127.0.0.1:2"] == end.value.code
