@@ -46,7 +46,7 @@ def keyed_topic(server: Server, partitions_count: int) -> Iterator[str]:
         fail(f"a topic of {partitions_count} partitions of {server.name} takes no records")
     producer.close()
     yield topic
-    admin = AdminClient(settings)
+    admin = AdminClient({**settings})
     admin.delete_topics([topic])[topic].result(timeout=120)
 
 
