@@ -42,6 +42,10 @@ from wire.errors import ErrorCode, RefusedError
 TICK_S: Final = 0.1
 ALONE_TICK_S: Final = 1.0
 """The slower tick of a cluster with one broker, which needs no quick failover. Each heartbeat causes a tick too."""
+STALL_MS: Final = 2_000
+"""After so long a wait for a tick, the node's loop has stood still, for example in a sync of a slow disk."""
+AFTER_STALL_S: Final = 0.6
+"""A little more than the longest interval of heartbeats."""
 PROPOSAL_TIMEOUT_S: Final = 5.0
 BARRIER_TIMEOUT_S: Final = 5.0
 REMOTE_REQUEST_TIMEOUT_S: Final = 10.0
@@ -250,7 +254,11 @@ class ActiveController:
     async def _wait(self) -> None:
         is_alone = self.is_active and self._node.image.brokers.keys() == {self._node_id}
         pause_s = ALONE_TICK_S if is_alone else TICK_S
+        was_active, began_ms = self.is_active, self._clock.monotonic_ms()
         await wait_for_event(self._soon, pause_s if self._quorum.is_leader else None)
+        if was_active and self._clock.monotonic_ms() - began_ms > STALL_MS:
+            # The brokers' heartbeats may still wait to be read. A tick now would fence all that are healthy.
+            await asyncio.sleep(AFTER_STALL_S)
 
     def _note_ended_leader(self, change: RoleChange) -> None:
         """Remember the previous leader of the quorum, and when this node last had contact with it.

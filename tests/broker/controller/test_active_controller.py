@@ -1,4 +1,4 @@
-"""A new controller knows since when the previous leader is silent."""
+"""A new controller knows since when the previous leader is silent, and blames no broker for its own stall."""
 
 import asyncio
 from collections.abc import Callable
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from broker.controller.active_controller import ActiveController
+from broker.controller.active_controller import AFTER_STALL_S, ActiveController
 from kraft.status import RoleChange
 from metadata.image import Image
 from tests.broker.stand_in_node import stand_in_node
@@ -45,6 +45,7 @@ class Turns:
 
     def __init__(self) -> None:
         self.activations: asyncio.Queue[dict[int, int]] = asyncio.Queue()
+        self.ticks: asyncio.Queue[float] = asyncio.Queue()
 
     def activate(self, _: Image, now_ms: int, last_contact_ms: dict[int, int]) -> None:
         assert now_ms >= max(last_contact_ms.values(), default=0)
@@ -54,6 +55,7 @@ class Turns:
         return None
 
     def tick(self, *_: Any) -> list[Any]:
+        self.ticks.put_nowait(asyncio.get_running_loop().time())
         return []
 
 
@@ -92,3 +94,11 @@ async def test_a_controller_elected_twice_in_a_row_reports_no_silent_leader(worl
     quorum.elect(None, silent_ms=60_500)
     quorum.elect(ME, silent_ms=60_500)
     assert {} == await turns.activations.get()
+
+
+async def test_after_its_own_stall_a_controller_leaves_time_for_heartbeats_before_it_fences(world):
+    quorum, turns, clock = world
+    quorum.elect(ME)
+    stalled_s = await turns.ticks.get()
+    clock.now_ms += 4_000
+    assert await turns.ticks.get() - stalled_s >= AFTER_STALL_S
