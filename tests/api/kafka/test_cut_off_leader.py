@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from broker.controller.controller_session import ControllerSession
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster, RealNode
@@ -18,9 +19,16 @@ from wire.messages.offset_fetch import OffsetFetchRequest
 SILENT_MS = "broker.replication.leader.FOLLOWER_SILENT_MS"
 
 
+class EndedSession(ControllerSession):
+    __slots__ = ()
+
+    def _is_within(self, *_: object) -> bool:
+        return False
+
+
 def unanswered(leader: RealNode) -> None:
     """No heartbeat of this broker counts as answered."""
-    leader.node._session._timeout_ms = 0
+    leader.node._session.__class__ = EndedSession
 
 
 async def named(client: RawClient, topic: str) -> list[tuple[int, int]]:
