@@ -7,10 +7,12 @@ which a 401 says too. Each is made once, in a thread, since that takes longer th
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from api.http.console.console_files import ASSETS
 from api.http.openapi.document import Logins, make_document
 from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
@@ -59,11 +61,13 @@ def _logins(context: Context) -> Logins:
 def operations(routes: Iterable[Route]) -> str:
     """Return the console's table of operations, an ES module with the method and path of each by its name.
 
-    Its paths mean this cluster; those below `/v3/clusters/-/` are relative.
+    It has only the operations that a script of the console names, because every first page loads it. Its paths mean
+    this cluster; those below `/v3/clusters/-/` are relative.
     """
+    words = {word for script in ASSETS.glob("*.js") for word in re.findall(r"\w+", script.read_text(encoding="utf-8"))}
     table = {
         route.name: (route.method, route.path.replace("{cluster_id}", "-").removeprefix("/v3/clusters/-/"))
         for route in routes
-        if route.name
+        if route.name in words
     }
     return f"export const OPERATIONS = {msgspec.json.encode(table).decode()};\n"
