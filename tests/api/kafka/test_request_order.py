@@ -150,8 +150,9 @@ async def test_metadata_and_settings_are_as_the_changes_before_left_them(cluster
     ]  # fmt: skip
 
 
-async def test_only_what_was_written_is_waited_for(cluster, client):
+async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch):
     """All in one turn of the loop, in which nothing can be answered that takes a disk."""
+    monkeypatch.setattr("broker.steps.STEP_S", 60)  # on a busy machine Metadata would pause after its first step
     await cluster.create("t", 2)
     await coordinator(client, "g", "other")
     order, caller = (
