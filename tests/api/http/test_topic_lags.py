@@ -95,5 +95,9 @@ async def test_what_a_stopped_node_knew_is_not_guessed(api):
     stopped = next(api.coordinator(group) for group in GROUPS if api.coordinator(group) != 1)
     others = {group for group in GROUPS if api.coordinator(group) != stopped}
     await api.cluster.nodes[stopped - 1].stop()
-    answer = await lags(api, "topic=t")
+    for _ in range(2_000):  # while the cluster replaces the node, the groups of a living one can be missing too
+        answer = await lags(api, "topic=t")
+        assert not answer["is_complete"]
+        if len(set(lines(answer))) >= len(others):
+            break
     assert ({(group, "t", None) for group in others}, False) == (set(lines(answer)), answer["is_complete"])
