@@ -50,7 +50,7 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         origin = three.nodes[1].quorum.status().origin
         await three.stop(1)
         await three.send(pay, b"without the first")
-        # Node 1 may have been the controller. Its successor places a topic only on brokers that it has heard from.
+        # Node 1 may have been the controller. Its successor places a topic on a broker only after its heartbeat.
         await until(lambda: any(2 in usable_brokers(three.nodes[node_id]) for node_id in (2, 3)))
         await three.send(await create(three.nodes[2], "late", 2), b"late")
         await three.close()
