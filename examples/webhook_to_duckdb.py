@@ -3,7 +3,7 @@
 kraft topic create github
 GITHUB_SECRET=... python webhook_to_duckdb.py
 
-The sender posts JSON to this path of any node (docs/webhooks.md says how to let it in):
+The sender posts JSON to this path of any node (docs/guides/webhooks.md says how to let it in):
 /v3/clusters/-/topics/github/webhook?headers=X-Hub-Signature-256,X-GitHub-Event,X-GitHub-Delivery
 """
 

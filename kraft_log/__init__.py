@@ -8,7 +8,7 @@
             print(record.json())
 
 `AsyncClient` has the same methods for asyncio. Public are the names below, `kraft_log.api_types` and
-`kraft_log.testing`; docs/python.md explains them. This package imports no other package of Kraft.
+`kraft_log.testing`; docs/guides/python.md explains them. This package imports no other package of Kraft.
 
 Each name is imported at its first use, so that a program pays only for the client that it uses.
 """

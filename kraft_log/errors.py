@@ -45,7 +45,7 @@ class KraftError(Exception):
 
     @property
     def code(self) -> int | None:
-        """The `error_code` of docs/http.md, such as 40401 for a missing topic; None if no node has answered."""
+        """The `error_code` of docs/guides/http.md, such as 40401 for a missing topic; None if no node has answered."""
         return self.details.get("error_code") or self.status
 
 

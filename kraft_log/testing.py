@@ -293,7 +293,7 @@ async def async_cluster(
 def cluster(nodes: int = 1, *, settings: Mapping[str, Setting] | None = None) -> Iterator[Cluster]:
     """Run a cluster for the length of the block; raises ClusterError if it can't start.
 
-    `settings`: for all nodes, such as `{"num.partitions": 3}`; docs/configuration.md lists them.
+    `settings`: for all nodes, such as `{"num.partitions": 3}`; docs/reference/configuration.md lists them.
     """
     made = _start(nodes, settings or {})
     _open.append(made)

@@ -1,7 +1,7 @@
 """Build hook of the wheel: puts the packages into `kraft_bundle/`, and with them the compiled modules.
 
 An editable install must not use this hook: hatchling would copy the packages into it, and the copies would hide later
-edits of the checkout. See docs/decisions/0002-one-application-in-a-wheel.md and 0012-a-compiled-hot-path.md.
+edits of the checkout. See docs/internals/decisions/0002-one-application-in-a-wheel.md and 0012-a-compiled-hot-path.md.
 """
 
 import sys

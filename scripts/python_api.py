@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
 
 class Routes:
-    """docs/routes.md lists the routes, and /docs of a node describes them."""
+    """docs/reference/routes.md lists the routes, and /docs of a node describes them."""
 '''
 OWN_NAMES: Final = {
     "listKraftConsumerLags": "list_topic_lags",

@@ -14,7 +14,7 @@ from api.http.routing.path_templates import CLUSTER, GROUP, INSTANCE, PARTITION,
 from api.http.routing.route import Route
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
-PAGES: Final = (DOCS / "routes.md", DOCS / "http-queues.md")
+PAGES: Final = (DOCS / "reference" / "routes.md", DOCS / "guides" / "http-queues.md")
 BEGINNINGS: Final = {"C": CLUSTER, "T": TOPIC, "P": PARTITION, "G": GROUP, "I": INSTANCE, "Q": SHARE_GROUP, "": ""}
 """What the letters stand for with which a path may begin."""
 ROW: Final = re.compile(r"\| `(?P<method>GET|POST|PUT|PATCH|DELETE) (?P<letter>[CTPGIQ]?)(?P<path>/[^`]*)?` \|")

@@ -11,7 +11,7 @@ from broker.configuration.config_keys import KEYS
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 
-DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
+DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
 PAGES: Final = (DOCS / "configuration.md", DOCS / "topic-settings.md", DOCS / "group-settings.md")
 ROW: Final = re.compile(r"\| `(?P<key>[a-z0-9.]+)` \|")
 NODE_SETTINGS: Final = "| key of a node |"

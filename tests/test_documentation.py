@@ -1,10 +1,11 @@
-"""What the documentation says is what the code does: keys, defaults, routes, commands, links; and its pages are short.
+"""What the documentation says is what the code does: keys, defaults, routes, commands, links.
 
 A key, route, command or option that only one of the two knows fails here, with what to add or take out.
 """
 
 import re
 import shlex
+import subprocess
 from pathlib import Path
 
 import click
@@ -19,16 +20,20 @@ from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = sorted((ROOT / "docs").glob("*.md"))
-LINKING_PAGES = [*sorted(ROOT.glob("*.md")), *PAGES, *sorted(ROOT.glob("tests/*/README.md"))]
-CONFIGURATION = (ROOT / "docs" / "configuration.md").read_text()
-TOPIC_SETTINGS = (ROOT / "docs" / "topic-settings.md").read_text()
-GROUP_SETTINGS = (ROOT / "docs" / "group-settings.md").read_text()
-HTTP = (ROOT / "docs" / "http.md").read_text()
-GROUPS = (ROOT / "docs" / "http-groups.md").read_text()
-QUEUES = (ROOT / "docs" / "http-queues.md").read_text()
-KAFKA = (ROOT / "docs" / "kafka.md").read_text()
-INVARIANTS = (ROOT / "docs" / "invariants.md").read_text()
+PAGES = sorted(page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "decisions")
+LINKING_PAGES = sorted(
+    page
+    for pattern in ("*.md", "docs/**/*.md", "examples/*.md", "scripts/*/README.md", "tests/*/README.md")
+    for page in ROOT.glob(pattern)
+)
+CONFIGURATION = (ROOT / "docs" / "reference" / "configuration.md").read_text()
+TOPIC_SETTINGS = (ROOT / "docs" / "reference" / "topic-settings.md").read_text()
+GROUP_SETTINGS = (ROOT / "docs" / "reference" / "group-settings.md").read_text()
+HTTP = (ROOT / "docs" / "guides" / "http.md").read_text()
+GROUPS = (ROOT / "docs" / "guides" / "http-groups.md").read_text()
+QUEUES = (ROOT / "docs" / "guides" / "http-queues.md").read_text()
+KAFKA = (ROOT / "docs" / "guides" / "kafka.md").read_text()
+INVARIANTS = (ROOT / "docs" / "internals" / "invariants.md").read_text()
 
 SETTINGS, DEFAULTS = "Settings", "Defaults for all topics"
 COMBINED = {"node_id", "roles", "voters", "peer_listener", "http_listeners", "kafka_listeners"}
@@ -257,8 +262,23 @@ def test_the_files_that_a_page_names_exist():
 
 
 def test_every_page_is_in_the_index():
-    index = (ROOT / "README.md").read_text()
-    assert [] == [page.name for page in PAGES if f"(docs/{page.name})" not in index]
+    index = ROOT / "docs" / "README.md"
+    names = [str(page.relative_to(index.parent)) for page in PAGES if page != index]
+    text = index.read_text()
+    assert [] == [name for name in names if f"({name})" not in text]
+
+
+def test_the_pages_that_code_names_exist():
+    sources = subprocess.run(
+        ["git", "grep", "-ohE", r"docs/[a-z0-9/-]+\.(md|yml|json)"],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if sources.returncode > 1:
+        pytest.skip("not a git checkout: there is no list of the project's files")
+    assert [] == sorted(name for name in set(sources.stdout.split()) if not (ROOT / name).exists())
 
 
 def test_the_page_has_the_limits_of_the_http_api():

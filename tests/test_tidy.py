@@ -430,22 +430,22 @@ def test_no_further_route_answers_differently_when_a_node_asks():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^\| ([STLGMQCVRH]\d+) \|", text_of(Path("docs/invariants.md")), re.MULTILINE)
-    assert len(defined) == len(set(defined)), "docs/invariants.md defines a number twice"
+    defined = re.findall(r"^\| ([STLGMQCVRH]\d+) \|", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
+    assert len(defined) == len(set(defined)), "docs/internals/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:
         for path in committed():
             if path.suffix in {".py", ".md", ".txt"}:
                 for name in set(CITED_INVARIANT.findall(text_of(path))) - set(defined):
-                    yield f"{path}: cites {name}: state it in docs/invariants.md, or cite one that is there"
+                    yield f"{path}: cites {name}: state it in docs/internals/invariants.md, or cite one that is there"
 
     none_of(undefined())
 
 
 def test_decisions_are_numbered():
-    decisions = [path for path in committed() if path.parts[:2] == ("docs", "decisions")]
+    decisions = [path for path in committed() if path.parts[:3] == ("docs", "internals", "decisions")]
     assert [f"{number:04}" for number in range(1, len(decisions) + 1)] == [path.name[:4] for path in decisions], (
-        "docs/decisions/ counts 0001, 0002, ... without a gap or a double: rename the newer one"
+        "docs/internals/decisions/ counts 0001, 0002, ... without a gap or a double: rename the newer one"
     )
 
 

@@ -1,7 +1,8 @@
 """`kraft up --ephemeral`: a cluster for as long as standard input is open, and its faults for tests.
 
 The first line of output says where the cluster is. After that each line of input is an order, such as
-`{"do": "kill", "node": 2}`, and gets a line of output: `{}`, or `{"error": text}`. docs/testing.md lists the orders.
+`{"do": "kill", "node": 2}`, and gets a line of output: `{}`, or `{"error": text}`.
+docs/guides/testing.md lists the orders.
 """
 
 import inspect

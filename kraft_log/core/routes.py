@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Routes:
-    """docs/routes.md lists the routes, and /docs of a node describes them."""
+    """docs/reference/routes.md lists the routes, and /docs of a node describes them."""
 
     @route
     def abort_hanging_transaction(

@@ -1,4 +1,4 @@
-# The image of a node, which stands in for apache/kafka (docs/containers.md). From the top of a clone:
+# The image of a node, which stands in for apache/kafka (docs/operate/containers.md). From the top of a clone:
 #   docker build -t kraft -f scripts/container/Dockerfile .
 ARG PYTHON=python:3.13-slim
 

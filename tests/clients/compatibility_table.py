@@ -1,4 +1,4 @@
-"""docs/kafka-compatibility.md: written from what the tests of this folder saw, and read back by a test.
+"""docs/reference/kafka-compatibility.md: written from what the tests of this folder saw, and read back by a test.
 
 Owns everything between the page's two markers; the prose around them is a person's.
 """

@@ -26,7 +26,9 @@ CLUSTER = pytest.StashKey[Cluster]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "feature(key): a row of docs/kafka-compatibility.md; {names} are parameters")
+    config.addinivalue_line(
+        "markers", "feature(key): a row of docs/reference/kafka-compatibility.md; {names} are parameters"
+    )
 
 
 @pytest.fixture(scope="package")

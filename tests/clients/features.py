@@ -1,4 +1,4 @@
-"""The rows and columns of docs/kafka-compatibility.md: the tested clients and features."""
+"""The rows and columns of docs/reference/kafka-compatibility.md: the tested clients and features."""
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 ACKS = ("0", "1", "all")

@@ -7,7 +7,7 @@ import pytest
 from tests.clients.compatibility_table import BEGIN, END, Outcome, Results, read_page, read_results, render, write_page
 from tests.clients.features import CLIENTS, FEATURES
 
-PAGE = Path(__file__).parents[2] / "docs" / "kafka-compatibility.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.md"
 FOLDER = Path(__file__).parent
 
 

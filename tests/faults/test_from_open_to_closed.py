@@ -1,4 +1,4 @@
-"""A cluster with clients gets logins and access control without a stop, as docs/access-control.md says."""
+"""A cluster with clients gets logins and access control without a stop, as docs/operate/access-control.md says."""
 
 import base64
 import json

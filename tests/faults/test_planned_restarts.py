@@ -1,4 +1,4 @@
-"""The program of docs/transactions.md notices nothing of a rolling restart: no error, no rebalance, no long wait.
+"""The program of docs/guides/transactions.md notices nothing of a rolling restart: no error, rebalance or long wait.
 
 If the nodes are killed instead, it waits for their successors but does not hang.
 KRAFT_TEST_RESTARTS sets the number of restarts.

@@ -1,4 +1,4 @@
-"""docs/machines.md and hosts.md, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
+"""The manual for machines, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
 
 `ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the last release;
 see hosts.sh. Needs root.
@@ -17,7 +17,7 @@ from tests.packaging.wheels import build_wheel
 
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[1]
-PAGES = "".join((PROJECT / "docs" / name).read_text() for name in ("machines.md", "hosts.md"))
+PAGES = "".join((PROJECT / "docs/operate" / name).read_text() for name in ("machines.md", "hosts.md"))
 HOSTS = ("kafka1", "kafka2", "kafka3")
 LOGIN = "$(kraft client-config --for librdkafka --with-password --ca-file kraft-hosts/security/ca.pem | grep '^[a-z]')"
 

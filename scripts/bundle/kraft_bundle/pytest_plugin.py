@@ -1,4 +1,4 @@
-"""Fixtures that give tests a Kafka cluster; docs/testing.md explains them.
+"""Fixtures that give tests a Kafka cluster; docs/guides/testing.md explains them.
 
 pytest loads this module in every project where Kraft is installed. So it imports nothing until a test asks for a
 cluster.

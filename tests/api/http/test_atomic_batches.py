@@ -20,7 +20,7 @@ from wire.errors import ErrorCode, RefusedError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-PAGE = Path(__file__).parents[3] / "docs" / "atomic-batches.md"
+PAGE = Path(__file__).parents[3] / "docs" / "guides" / "atomic-batches.md"
 MOVED = (409, 40908, "not_written")
 _numbers = itertools.count()
 

@@ -10,7 +10,7 @@ from api.http.metrics import group_series
 from tests.api.http.prometheus import Dashboard, Prometheus
 from tests.api.http.real_groups import group_cluster
 
-DOCS = Path(__file__).resolve().parents[3] / "docs" / "monitoring"
+DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate" / "monitoring"
 RULES = DOCS / "alerts.yml"
 
 

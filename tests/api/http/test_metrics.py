@@ -19,7 +19,7 @@ from tests.api.http.scrapes import Scraped
 from tests.waiting import until
 
 SIZE = 3
-DOCS = Path(__file__).resolve().parents[3] / "docs" / "monitoring"
+DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate" / "monitoring"
 TRAFFIC = "kafka_server_brokertopicmetrics"
 REPLICAS = "kafka_server_replicamanager"
 REQUESTS = "kafka_network_requestmetrics"

@@ -1,4 +1,4 @@
-"""The move of docs/moving-in.md from Apache Kafka, under load and with kills, and the way back (M1 to M4)."""
+"""The move of docs/guides/moving-in.md from Apache Kafka, under load and with kills, and the way back (M1 to M4)."""
 
 import asyncio
 import contextlib
@@ -28,7 +28,7 @@ from wire.messages.alter_share_group_offsets import AlterShareGroupOffsetsReques
 from wire.messages.find_coordinator import FindCoordinatorRequest
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1_500)]
-PAGE = (Path(__file__).parents[3] / "docs" / "moving-in.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "guides" / "moving-in.md").read_text()
 PARTITIONS = 3
 CLIENTS = ("java", "confluent-kafka")
 QUIET = {"log_level": 0}

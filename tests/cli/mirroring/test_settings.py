@@ -136,7 +136,7 @@ async def test_m5_settings_that_the_user_may_not_give_a_group_are_named_also_wit
 
 
 def test_the_way_back_sends_kafka_no_setting_that_it_refuses_and_all_that_decide_what_it_keeps():
-    page = (Path(__file__).parents[3] / "docs" / "moving-in.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "guides" / "moving-in.md").read_text()
     (patterns,) = re.findall(r"(?m)^config\.properties\.exclude = (.*)$", page)
     sent = {key for key in TOPIC_CONFIGS if not re.fullmatch(patterns.replace(", ", "|"), key)}
     assert sent <= TOPIC_KEYS_4_3

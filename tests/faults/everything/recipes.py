@@ -59,7 +59,7 @@ def _configured(node: Node, change: Callable[[str], str]) -> Iterator[None]:
     node.config_file.write_text(settings)
 
 
-# --- docs/operations.md and docs/hosts.md -----------------------------------------------------------------------------
+# --- docs/operate/operations.md and docs/operate/hosts.md -------------------------------------------------------------
 
 
 def killed(world: World) -> None:
@@ -208,7 +208,7 @@ def second_quorum(world: World) -> None:
         world.wait_well()
 
 
-# --- docs/backup.md: copies of directories ----------------------------------------------------------------------------
+# --- docs/operate/backup.md: copies of directories --------------------------------------------------------------------
 
 
 def restore_everything(world: World) -> None:
@@ -283,7 +283,7 @@ def drill(world: World) -> None:
         world.start(*world.nodes)
 
 
-# --- docs/backup.md: backups ------------------------------------------------------------------------------------------
+# --- docs/operate/backup.md: backups ----------------------------------------------------------------------------------
 
 
 def restore_topic(world: World) -> None:
@@ -329,7 +329,7 @@ def open_transaction(world: World) -> None:
     world.backups.complete()
 
 
-# --- docs/tiered-storage.md -------------------------------------------------------------------------------------------
+# --- docs/operate/tiered-storage.md -----------------------------------------------------------------------------------
 
 
 def failing_store(world: World) -> None:

@@ -1,9 +1,9 @@
-"""The sections, recipes and quoted words of docs/operations.md and docs/backup.md."""
+"""The sections, recipes and quoted words of docs/operate/operations.md and docs/operate/backup.md."""
 
 import re
 from pathlib import Path
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
+DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate"
 PAGES = (DOCS / "operations.md").read_text() + (DOCS / "backup.md").read_text()
 
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/operations.md and docs/backup.md, typed into a shell as they stand there, on real nodes."""
+"""The recipes of docs/operate/, typed into a shell as they stand there, on real nodes."""
 
 import contextlib
 import errno

@@ -163,7 +163,7 @@ class Recipes:
         if not (await self._cluster.kraft("backup")).exit_code:
             self.in_checkpoint = {record for record in owed if record.topic == TIERED}
 
-    # ---- docs/hosts.md
+    # ---- docs/operate/hosts.md
 
     async def _replace_disk(self) -> None:
         node_id = self.rng.choice(self._cluster.node_ids)
@@ -211,7 +211,7 @@ class Recipes:
             lambda: not cluster.has_second_cluster(), "the second cluster stopped", MEETS_WITHIN_S, promise="V14"
         )
 
-    # ---- docs/operations.md
+    # ---- docs/operate/operations.md
 
     async def _lose_last_replicas(self) -> None:
         cluster = self._cluster
@@ -225,7 +225,7 @@ class Recipes:
             self._free_space()
             self._start(others)
 
-    # ---- docs/backup.md
+    # ---- docs/operate/backup.md
 
     async def _restore(self, stopped: Collection[int], restored: Collection[int], **what: bool) -> None:
         copy = self.rng.choice(self.copies)
@@ -263,7 +263,7 @@ class Recipes:
     async def _restore_two(self) -> None:
         await self._restore(self._cluster.node_ids, self.rng.sample(self._voters(), 2), data=True, metadata=True)
 
-    # ---- docs/tiered-storage.md
+    # ---- docs/operate/tiered-storage.md
 
     async def _fail_store(self) -> None:
         """H2: records wait for the store, so health must report it, whatever the store does."""

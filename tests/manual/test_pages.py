@@ -1,0 +1,47 @@
+"""Every command and every Python program of the README, the tutorial and the guides works as its page says."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.manual.blocks import PROJECT
+from tests.manual.newcomer import NAMESPACES
+
+
+@pytest.fixture(scope="module")
+def follow():
+    if (
+        not shutil.which("unshare")
+        or subprocess.run([*NAMESPACES, "true"], capture_output=True, check=False).returncode
+    ):
+        pytest.skip("the pages use the default ports, so they need a user who may make namespaces with unshare")
+    if not shutil.which("curl"):
+        pytest.skip("the pages need curl")
+
+    def run(page):
+        command = [sys.executable, "-m", "tests.manual.newcomer", page]
+        return subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("text", "complaint"),
+    [
+        ("```sh\nfalse\necho later\n```", "exit code 1"),
+        ("```sh\nfalse && echo later\n```", "exit code 1"),
+        ("```python\nraise KeyError\n```", "KeyError"),
+        ("<!-- fails -->\n```sh\ntrue\n```", "exit code 0"),
+        ("```sh\necho 41\n```\n<!-- output -->\n```text\n42\n```", "did not print: ['42']"),
+        ("```sh\nA=1.5\n```\n```sh\necho $A s\n```\n<!-- output, numbers vary -->\n```text\n20 s\n```", None),
+        ("<!-- needs: another host -->\n```sh\nfalse\n```", None),
+    ],
+)
+def test_the_newcomer_notices_what_differs_from_the_page(text, complaint, follow, tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text(text + "\n")
+    result = follow(page)
+    assert (1 if complaint else 0) == result.returncode, result.stderr
+    assert (complaint or "") in result.stderr
