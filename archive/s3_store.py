@@ -56,7 +56,7 @@ class S3Store:
         try:
             from obstore import store  # noqa: PLC0415 - optional, and 9 MB
         except ImportError:
-            raise StoreError("S3 needs the library obstore: pip install obstore, or Kraft's extra s3") from None
+            raise StoreError("S3 needs a library: run `pip install obstore` where Kraft is installed") from None
         url = self._settings.url
         config: Any = dict(options)
         client_options: Any = {

@@ -1190,6 +1190,9 @@ class HealthData(TypedDict):
     draining_brokers: list[int]
     topics_count: int
     partitions_count: int
+    internal_topics_count: int
+    """How many of the topics are the cluster's own, such as `__consumer_offsets`."""
+    internal_partitions_count: int
     leaderless_partitions_count: int
     leaderless_partitions: list[NamedPartition]
     under_replicated_partitions_count: int

@@ -46,7 +46,8 @@ KEPT_BYTES_MIN: Final = 8 * 1024
 PROBLEMS_MAX: Final = 20
 RECURSION_MAX: Final = 3_000
 NEEDS_EXTRA: Final = (
-    "Protobuf needs more packages: run `pip install 'kraft-log[protobuf]'` where each node is installed"
+    "Protobuf needs more packages: run `pip install googleapis-common-protos grpcio-tools protobuf` where each node is "
+    "installed"
 )
 
 

@@ -41,7 +41,7 @@ def _behind(row: Mapping[str, Any]) -> str | None:
 NODES: Final = (
     Column("NODE", "node_id"),
     Column("STATE", "state"),
-    Column("ROLE", "role"),
+    Column("ROLE", lambda row: "controller" if row["role"] == "leader" else row["role"]),
     Column("LEADS", "leaders_count"),
     Column("IN SYNC", _in_sync),
     Column("BEHIND", _behind),
@@ -103,9 +103,9 @@ def _verdict(document: Mapping[str, Any]) -> tuple[str, str]:
     facts = [f"{ready} of {count(len(nodes), 'node')} ready"]
     leader = document["leader_id"]
     if leader is not None and leader >= 0:
-        facts.append(f"node {leader} leads")
+        facts.append(f"node {leader} is the controller")
     elif any(row["state"] != "down" for row in nodes):
-        facts.append("the quorum has no leader")
+        facts.append("no controller")
     counted = [(document[trouble.counted_in], trouble.words) for trouble in TROUBLES]
     facts += [f"{count(number, 'partition')} {words}" for number, words in counted if number]
     return "All well" if document["healthy"] else "NOT WELL", ", ".join(facts)

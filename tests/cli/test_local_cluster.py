@@ -322,7 +322,7 @@ def test_status_lists_the_nodes_and_ends_with_5_if_one_is_down(kraft):
     assert ["ready", "down"] == [node["state"] for node in json.loads(ended.out)["nodes"]]
     assert "kraft: node 2 is down: kraft up\n" == ended.err
     lines = kraft("status", *FOLDER).out.splitlines()
-    assert ["NOT WELL: 1 of 2 nodes ready, node 1 leads", "  - node 2 is down: kraft up", ""] == lines[:3]
+    assert ["NOT WELL: 1 of 2 nodes ready, node 1 is the controller", "  - node 2 is down: kraft up", ""] == lines[:3]
     assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "PID", "HTTP"] == lines[3].split()
 
 
@@ -341,8 +341,8 @@ def test_status_starts_with_the_verdict(kraft, answering):
     ended = kraft("status", *FOLDER)
     assert (0, "") == (ended.code, ended.err)
     lines = ended.out.splitlines()
-    assert "All well: 3 of 3 nodes ready, node 1 leads" == lines[0]
-    assert ["1", "ready", "leader", "1", "2", "of", "2", "0"] == lines[3].split()[:8]
+    assert "All well: 3 of 3 nodes ready, node 1 is the controller" == lines[0]
+    assert ["1", "ready", "controller", "1", "2", "of", "2", "0"] == lines[3].split()[:8]
     assert lines[-1].startswith("1 topic with 2 partitions.  Data: ./kraft-data")
     assert all(len(line) <= 80 for line in lines)
 
@@ -358,7 +358,7 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     ended = kraft("status", *FOLDER)
     assert (5, "") == (ended.code, ended.err)
     lines = ended.out.splitlines()
-    assert lines[0].startswith("NOT WELL: 3 of 4 nodes ready, node 1 leads, 1 partition without a leader, ")
+    assert lines[0].startswith("NOT WELL: 3 of 4 nodes ready, node 1 is the controller, 1 partition without a leader, ")
     assert "  - 1 partition (pay-2) has no leader: waiting for any of the brokers [3], start them" == lines[1]
     assert "1,234" in lines[5]
     assert ["4", "down", "observer"] == lines[7].split()[:3]
@@ -374,7 +374,7 @@ def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster
     unavailable = {"error_code": 50003, "message": "no leader yet"}
     cluster.rules.append(lambda *_: (503, unavailable))
     ended = kraft("status", *FOLDER, "--timeout", "2")
-    assert (5, ["NOT WELL: 1 of 1 node ready, the quorum has no leader", "  - no leader yet"]) == (
+    assert (5, ["NOT WELL: 1 of 1 node ready, no controller", "  - no leader yet"]) == (
         ended.code,
         ended.out.splitlines()[:2],
     )

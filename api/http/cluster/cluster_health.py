@@ -14,6 +14,7 @@ from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
 from metadata.remote.remote_state import RemoteState
+from metadata.topic_names import is_internal
 
 NAMED_DEFAULT: Final = 100
 NAMED_MAX: Final = 10_000
@@ -53,6 +54,9 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     draining_brokers: list[int]
     topics_count: int
     partitions_count: int
+    internal_topics_count: int
+    """How many of the topics are the cluster's own, such as `__consumer_offsets`."""
+    internal_partitions_count: int
     leaderless_partitions_count: int
     leaderless_partitions: list[NamedPartition]
     under_replicated_partitions_count: int
@@ -92,6 +96,7 @@ async def get_health(request: web.Request) -> web.Response:
     check_cluster(context, request)
     limit = query_of(request, HealthQuery).limit
     health, image = context.node.health(), context.node.image
+    internal = [topic for topic in image.topics.values() if is_internal(topic)]
 
     def first(partitions: list[tuple[str, int]]) -> list[NamedPartition]:
         return [NamedPartition(topic, partition) for topic, partition in partitions[:limit]]
@@ -108,6 +113,8 @@ async def get_health(request: web.Request) -> web.Response:
             draining_brokers=sorted(b.broker_id for b in image.brokers.values() if b.in_controlled_shutdown),
             topics_count=len(image.topics),
             partitions_count=sum(len(topic.partitions) for topic in image.topics.values()),
+            internal_topics_count=len(internal),
+            internal_partitions_count=sum(len(topic.partitions) for topic in internal),
             leaderless_partitions_count=len(health.leaderless),
             leaderless_partitions=first(health.leaderless),
             under_replicated_partitions_count=len(health.under_replicated),

@@ -20,6 +20,9 @@ const CLUSTER_MS = 60_000;
 const ROWS = 7;
 const LAGS_ASKED = 50;
 
+/** As many as the list of topics shows at first. Nodes of older releases do not count the internal ones apart. */
+const ownTopicsCount = (state) => state.topics_count - (state.internal_topics_count ?? 0);
+
 export function open(root) {
   const verdict = element("div", { class: "verdict" });
   const figures = element("div");
@@ -36,8 +39,8 @@ export function open(root) {
       figures,
       tiles([
         ["Nodes", element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes), "In service"],
-        ["Topics", element("a", { href: pageAddress("topics") }, count(state.topics_count)), "With the internal ones"],
-        ["Partitions", count(state.partitions_count)],
+        ["Topics", element("a", { href: pageAddress("topics") }, count(ownTopicsCount(state))), "Without the internal ones"],
+        ["Partitions", count(state.partitions_count - (state.internal_partitions_count ?? 0)), "Without those of internal topics"],
         ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "They can neither be written nor read"],
         ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "They refuse writes with acks=all"],
         ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is down or behind"],
@@ -52,7 +55,7 @@ export function open(root) {
     if (state === null) return;
     if (state.error) return show(verdict, state.error.status === 403 ? notice("", `Health and traffic are not shown: ${state.error.message}.`) : errorNotice(state.error));
     const isWell = state.healthy && notice("good", element("span", {}, element("b", {}, "The cluster is healthy. "), "Every partition has a leader, and all replicas are in sync."));
-    const isNew = state.topics_count === 0 && notice("", element("span", {}, "There is no topic yet: create one under ", element("a", { href: pageAddress("topics") }, "Topics"), ", or connect a client."));
+    const isNew = ownTopicsCount(state) === 0 && notice("", element("span", {}, "There is no topic yet: create one under ", element("a", { href: pageAddress("topics") }, "Topics"), ", or connect a client."));
     show(verdict, isWell, isNew, verdictOf(state));
     troubles.showState(state);
   }
