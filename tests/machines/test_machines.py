@@ -17,7 +17,7 @@ from tests.packaging.wheels import build_wheel
 
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[1]
-PAGES = "".join((PROJECT / "docs/operate" / name).read_text() for name in ("machines.md", "hosts.md"))
+PAGES = "".join((PROJECT / "docs/operate" / name).read_text() for name in ("machines.md", "hosts.md", "upgrade.md"))
 HOSTS = ("kafka1", "kafka2", "kafka3")
 LOGIN = "$(kraft client-config --for librdkafka --with-password --ca-file kraft-hosts/security/ca.pem | grep '^[a-z]')"
 
@@ -89,7 +89,7 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
         commands("Install"),
         "touch kraft_log-0.3.0-py3-none-any.whl",
         under_load(
-            commands("Upgrade"),
+            commands("Rolling upgrade"),
             commands("Replace a disk"),
             has_its_data,
             "kill -9 $(cat $HOSTS/kafka2/kraft.pid)",
@@ -161,7 +161,7 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
         "until kraft status; do sleep 0.2; done",
         under_load(
             "pip install --force-reinstall last-release/*.whl && hash -r  # the operator has it too",
-            commands("Upgrade"),
+            commands("Rolling upgrade"),
             "kraft doctor || [ $? = 5 ]",
             "kraft cluster upgrade --yes",
             topic="numbers",
