@@ -1,7 +1,7 @@
 """Fills the tables of routes in docs/ from the declarations of the routes; `scripts/check --fix` runs it.
 
-Which rows a table has, and in which order, the page says by their first cell, the method and the path. The rest of a
-row is made here.
+The page decides which rows a table has and in which order, because the first cell of a row names the method and the
+path. This script writes the route's summary into the second cell. Longer explanations are on /docs of a node.
 """
 
 import re
@@ -14,7 +14,7 @@ from api.http.routing.path_templates import CLUSTER, GROUP, INSTANCE, PARTITION,
 from api.http.routing.route import Route
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
-PAGES: Final = (DOCS / "reference" / "routes.md", DOCS / "guides" / "http-queues.md")
+PAGES: Final = (DOCS / "reference" / "routes.md",)
 BEGINNINGS: Final = {"C": CLUSTER, "T": TOPIC, "P": PARTITION, "G": GROUP, "I": INSTANCE, "Q": SHARE_GROUP, "": ""}
 """What the letters stand for with which a path may begin."""
 ROW: Final = re.compile(r"\| `(?P<method>GET|POST|PUT|PATCH|DELETE) (?P<letter>[CTPGIQ]?)(?P<path>/[^`]*)?` \|")
@@ -39,13 +39,8 @@ def filled(page: Path) -> str:
     lines = page.read_text(encoding="utf-8").splitlines(keepends=True)
     for index, line in enumerate(lines):
         if row := ROW.match(line):
-            lines[index] = f"{row[0]} {_meaning(_declared()[_name(row)])} |\n"
+            lines[index] = f"{row[0]} {_declared()[_name(row)].summary} |\n"
     return "".join(lines)
-
-
-def _meaning(route: Route) -> str:
-    """What it does, and what else a client has to know unless that takes paragraphs."""
-    return route.summary if "\n" in route.about else f"{route.summary} {route.about}".strip()
 
 
 if __name__ == "__main__":

@@ -29,10 +29,9 @@ LINKING_PAGES = sorted(
 CONFIGURATION = (ROOT / "docs" / "reference" / "configuration.md").read_text()
 TOPIC_SETTINGS = (ROOT / "docs" / "reference" / "topic-settings.md").read_text()
 GROUP_SETTINGS = (ROOT / "docs" / "reference" / "group-settings.md").read_text()
-HTTP = (ROOT / "docs" / "guides" / "http.md").read_text()
-GROUPS = (ROOT / "docs" / "guides" / "http-groups.md").read_text()
-QUEUES = (ROOT / "docs" / "guides" / "http-queues.md").read_text()
-KAFKA = (ROOT / "docs" / "guides" / "kafka.md").read_text()
+HTTP_ERRORS = (ROOT / "docs" / "reference" / "http-errors.md").read_text()
+KAFKA_APIS = (ROOT / "docs" / "reference" / "kafka-apis.md").read_text()
+LIMITS = (ROOT / "docs" / "reference" / "limits.md").read_text()
 INVARIANTS = (ROOT / "docs" / "internals" / "invariants.md").read_text()
 
 SETTINGS, DEFAULTS = "Settings", "Defaults for all topics"
@@ -72,7 +71,7 @@ def test_defaults_that_other_settings_make_are_those_of_a_node_without_any():
     assert {name: text[1] for name, text in said.items()} == {name: shown[name] for name in said}
 
 
-# -- http.md ---------------------------------------------------------------------------------------------------------
+# -- routes.md and http-errors.md -------------------------------------------------------------------------------------
 
 
 def served_routes():
@@ -109,12 +108,12 @@ def test_every_error_code_is_in_the_table():
         value for name, value in {**vars(errors), **vars(group_errors)}.items()
         if name.isupper() and isinstance(value, int) and 400 <= value and not name.endswith(("_S", "_MAX"))
     }  # fmt: skip
-    table = "".join(page.split("\n## Errors\n")[1].split("\n## ")[0] for page in (HTTP, GROUPS, QUEUES))
+    table = "\n".join(line for line in HTTP_ERRORS.splitlines() if line.startswith("|"))
     named = {int(number) for number in re.findall(r"\b(\d{3}|\d{5})\b", table)}
     assert set() == {code for code in codes if code not in named and code != errors.PAYLOAD}
 
 
-# -- kafka.md --------------------------------------------------------------------------------------------------------
+# -- kafka-apis.md and limits.md --------------------------------------------------------------------------------------
 
 
 def test_the_page_lists_every_kafka_api_in_its_versions_and_no_other():
@@ -125,22 +124,21 @@ def test_the_page_lists_every_kafka_api_in_its_versions_and_no_other():
         return str(versions[0]) if len(versions) == 1 else f"{versions[0]}-{versions[-1]}"
 
     served = [[str(key.value), API[key].name, shown(VERSIONS[key])] for key in sorted(VERSIONS)]
-    assert served == [row[:3] for row in rows(KAFKA, "What is served")]
+    assert served == rows(KAFKA_APIS, "What is served")
 
 
 def test_the_page_has_the_limits_of_the_kafka_api():
     from api.kafka.settings import MIB, KafkaSettings  # noqa: PLC0415 - as above
 
     settings = KafkaSettings()
-    wanted = [
-        f"{settings.request_bytes_max // MIB} MiB for a request",
-        f"{settings.fetch_bytes_max // MIB} MiB for an answer",
-        f"{settings.fetch_wait_ms_max // 1000} s for a long poll",
-        f"{settings.produce_timeout_ms_max // 1000} s for acks",
-        f"{settings.pipelined_requests_max} requests under way",
-    ]  # fmt: skip
-    page = " ".join(KAFKA.lower().split())
-    assert [] == [text for text in wanted if text.lower() not in page]
+    wanted = {
+        "size of a request (`socket.request.max.bytes`)": f"{settings.request_bytes_max // MIB} MiB",
+        "size of the answer to a fetch (`fetch.max.bytes`)": f"{settings.fetch_bytes_max // MIB} MiB",
+        "wait of a fetch for records": f"{settings.fetch_wait_ms_max // 1000} s",
+        "wait of a write for its replicas": f"{settings.produce_timeout_ms_max // 1000} s",
+        "requests in flight on a connection": str(settings.pipelined_requests_max),
+    }
+    assert wanted == {row[0]: row[1] for row in rows(LIMITS, "Kafka") if row[0] in wanted}
 
 
 # -- commands --------------------------------------------------------------------------------------------------------
@@ -287,12 +285,13 @@ def test_the_page_has_the_limits_of_the_http_api():
 
     config, _ = load_config(None, {}, [])
     settings = HttpSettings()
-    limits = HTTP.split("\n## Limits\n")[1].split("\n## ")[0]
-    wanted = [
-        f"{settings.batch_entries_max:,} entries", f"{settings.batch_records_max:,} records",
-        f"{config.http_body_max_bytes // MIB} MiB a body", f"{POLL_TIMEOUT_MS_MAX // 1000} s a long poll",
-        f"{config.http_header_timeout_ms // 1000} s for a request",
-        f"{config.http_body_timeout_ms // 1000} s for a body",
-        f"{settings.stream_idle_s:.0f} s of silence",
-    ]  # fmt: skip
-    assert [] == [text for text in wanted if text not in " ".join(limits.split())]
+    wanted = {
+        "size of a body, also after gunzip (`http.body.max.bytes`)": f"{config.http_body_max_bytes // MIB} MiB",
+        "records in a request": f"{settings.batch_records_max:,}",
+        "entries in a `records:batch`": f"{settings.batch_entries_max:,}",
+        "wait of a long poll": f"{POLL_TIMEOUT_MS_MAX // 1000} s",
+        "time to send the headers of a request": f"{config.http_header_timeout_ms // 1000} s",
+        "time to send a body": f"{config.http_body_timeout_ms // 1000} s",
+        "silence in a streamed body": f"{settings.stream_idle_s:.0f} s",
+    }
+    assert wanted == {row[0]: row[1] for row in rows(LIMITS, "HTTP") if row[0] in wanted}
