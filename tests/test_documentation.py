@@ -234,15 +234,24 @@ def test_every_link_leads_somewhere(page):
             assert anchor in anchors(there), f"{page.name}: {target}"
 
 
+INVARIANT = re.compile(
+    r"(?P<number>[A-Z]\d+): [^\n]+\n\n(?P<rule>[A-Z].{60,}\.)\n\n\*\*Why it matters\.\*\* .+\.\n\n"
+    r"(?P<files>- Upheld by: .+\n- Proven by:\s+`tests/.+)",
+    re.DOTALL,
+)
+
+
 def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_that_prove_it():
-    table = [row for heading in re.findall(r"^## (.*)$", INVARIANTS, re.MULTILINE) for row in rows(INVARIANTS, heading)]
-    assert table
-    assert [] == [row[0] for row in table if not re.fullmatch(r"[A-Z].{60,}\.", row[1]) or "`tests/" not in row[3]]
+    sections = [section.split("\n## ")[0] for section in INVARIANTS.split("\n### ")[1:]]
+    assert sections
+    assert "\n|" not in INVARIANTS, "state an invariant in a section like the others, not in a table"
+    malformed = [section.splitlines()[0] for section in sections if not INVARIANT.fullmatch(section)]
+    assert [] == malformed, "an invariant has a number, a rule, a reason, its files and its tests"
     silent = [
-        f"{path} does not name {row[0]}"
-        for row in table
-        for path in re.findall(r"`([\w/]+\.py)`", " ".join(row[2:]))
-        if not re.search(rf"(?i)(?<![a-z0-9]){row[0]}(?![0-9])", (ROOT / path).read_text())
+        f"{path} does not name {invariant['number']}"
+        for invariant in map(INVARIANT.fullmatch, sections)
+        for path in re.findall(r"`([\w/]+\.py)`", invariant["files"])
+        if not re.search(rf"(?i)(?<![a-z0-9]){invariant['number']}(?![0-9])", (ROOT / path).read_text())
     ]
     assert [] == silent
 

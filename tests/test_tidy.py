@@ -430,7 +430,7 @@ def test_no_further_route_answers_differently_when_a_node_asks():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^\| ([STLGMQCVRH]\d+) \|", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
+    defined = re.findall(r"^### ([STLGMQCVRH]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
     assert len(defined) == len(set(defined)), "docs/internals/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:
