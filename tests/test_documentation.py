@@ -148,8 +148,8 @@ def command_lines():
     """Every `kraft ...` in a code span or block of README and docs: (page, words)."""
     for page in (ROOT / "README.md", *PAGES):
         text = page.read_text()
-        blocks = re.findall(r"^```\w*\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
-        prose = re.sub(r"^```.*?^```$", "", text, flags=re.MULTILINE | re.DOTALL)
+        blocks = re.findall(r"^ *```\w*\n(.*?)^ *```$", text, flags=re.MULTILINE | re.DOTALL)
+        prose = re.sub(r"^ *```.*?^ *```$", "", text, flags=re.MULTILINE | re.DOTALL)
         lines = [line for block in blocks for line in block.splitlines()]
         lines += [span.replace("\n", " ") for span in re.findall(r"`([^`]*)`", prose)]
         for line in lines:

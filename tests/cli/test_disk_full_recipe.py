@@ -19,7 +19,7 @@ from tests.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 LINE = b"x" * 9_999 + b"\n"
-RECIPE = (PROJECT / "docs/operate/operations.md").read_text().partition("### Disk full\n")[2].partition("\n#")[0]
+RECIPE = (PROJECT / "docs/operate/disk-failures.md").read_text().partition("## Disk full\n")[2].partition("\n#")[0]
 
 
 def command(beginning: str) -> list[str]:

@@ -59,7 +59,7 @@ def _configured(node: Node, change: Callable[[str], str]) -> Iterator[None]:
     node.config_file.write_text(settings)
 
 
-# --- docs/operate/operations.md and docs/operate/hosts.md -------------------------------------------------------------
+# --- the recipes of docs/operate/troubleshooting.md, and docs/operate/hosts.md ----------------------------------------
 
 
 def killed(world: World) -> None:
@@ -208,7 +208,7 @@ def second_quorum(world: World) -> None:
         world.wait_well()
 
 
-# --- docs/operate/backup.md: copies of directories --------------------------------------------------------------------
+# --- docs/operate/directory-copies.md ---------------------------------------------------------------------------------
 
 
 def restore_everything(world: World) -> None:
@@ -283,7 +283,7 @@ def drill(world: World) -> None:
         world.start(*world.nodes)
 
 
-# --- docs/operate/backup.md: backups ----------------------------------------------------------------------------------
+# --- docs/operate/backup.md and docs/operate/restore.md ---------------------------------------------------------------
 
 
 def restore_topic(world: World) -> None:
@@ -329,7 +329,7 @@ def open_transaction(world: World) -> None:
     world.backups.complete()
 
 
-# --- docs/operate/tiered-storage.md -----------------------------------------------------------------------------------
+# --- docs/operate/store-failures.md and docs/operate/take-over.md -----------------------------------------------------
 
 
 def failing_store(world: World) -> None:

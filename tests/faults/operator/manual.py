@@ -1,20 +1,26 @@
-"""The sections, recipes and quoted words of docs/operate/operations.md and docs/operate/backup.md."""
+"""The sections, recipes and quoted words of the pages in docs/operate/ that deal with failures and backups."""
 
 import re
+import textwrap
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate"
-PAGES = (DOCS / "operations.md").read_text() + (DOCS / "backup.md").read_text()
+NAMES = (
+    "node-failures", "network-failures", "disk-failures", "hanging-transactions", "set-aside-records",
+    "backup", "restore", "directory-copies",
+)  # fmt: skip
+PAGES = "".join((DOCS / f"{name}.md").read_text() for name in NAMES)
 
 
 def section(heading: str) -> str:
     return re.split(r"\n#+ ", re.split(rf"(?m)^##+ {re.escape(heading)}$", PAGES)[1])[0]
 
 
-def recipe(heading: str, number: int = 0) -> str:
-    return re.findall(r"(?ms)^```sh\n(.*?)^```$", section(heading))[number]
+def recipe(heading: str) -> str:
+    """The section's first block of commands, which is indented if it belongs to a numbered step."""
+    return textwrap.dedent(re.search(r"(?ms)^ *```sh\n(.*?)^ *```$", section(heading))[1])
 
 
 def quoted(heading: str, beginning: str) -> str:
     """The command or message in the section's text that begins so."""
-    return re.search(rf"`({beginning}[^`]*)`", section(heading).replace("\n", " "))[1]
+    return re.search(rf"`({beginning}[^`]*)`", " ".join(section(heading).split()))[1]

@@ -115,8 +115,8 @@ def open_transaction(shell):
 
 def test_readers_go_on_after_the_abort_of_a_dead_producers_transaction(shell):
     _producer = open_transaction(shell)
-    assert "ID" in shell(quoted("A transaction hangs", "kraft transaction list --open")).splitlines()[1]
-    shell(quoted("A transaction hangs", "kraft transaction abort ID"))
+    assert "ID" in shell(quoted("A producer has died", "kraft transaction list --open")).splitlines()[1]
+    shell(quoted("A producer has died", "kraft transaction abort ID"))
     wait_until(lambda: shell.read("orders"), "the abort marker is written")
     shell.expect("monday")
     assert sorted(day("monday")) == sorted(
@@ -130,7 +130,8 @@ def test_a_transaction_that_its_coordinator_has_lost_is_aborted_by_hand(shell):
     hanging = quoted("A transaction hangs", "kraft transaction list --hanging")
     wait_until(lambda: "orphaned" in shell(hanging, may_fail=True), "it is reported", timeout_s=120)
     producer_id = re.search(r"--producer-id \d+", shell(f"{hanging} 2>&1", may_fail=True))[0]
-    shell(quoted("A transaction hangs", "kraft transaction abort --partition").replace("--producer-id 7", producer_id))
+    abort = quoted("The cause is `orphaned`", "kraft transaction abort --partition")
+    shell(abort.replace("--producer-id 7", producer_id))
     shell.expect("monday")
 
 
@@ -248,7 +249,7 @@ def test_a_running_cluster_is_backed_up_and_a_deleted_topic_is_restored(shell):
     shell.write("orders", "monday")
     shell(recipe("Back up a running cluster"), recipe("Every night"))
     shell.write("orders", "tuesday")
-    shell(recipe("Restore a backup"))
+    shell(recipe("Restore a topic"))
     shell.expect("monday", topic="old-orders")
     shell.expect("monday")
 
@@ -263,9 +264,9 @@ def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
     shell("kraft down", "rm -r kraft-data/node-1/metadata", recipe("Restore metadata"))
     shell.expect("tuesday", topic="old")
     shell.await_status("set aside")
-    assert "set-aside" in shell("kraft topic create orders -p 3", recipe("Records are set aside"))
+    assert "set-aside" in shell("kraft topic create orders -p 3", recipe("Write the records again"))
     assert before == sorted(shell(consume).splitlines())
-    shell(recipe("Records are set aside", 1))
+    shell(recipe("Delete the records"))
     wait_until(lambda: "set aside" not in shell("kraft status"), "the notice ends", timeout_s=90)
 
 

@@ -211,7 +211,7 @@ class Recipes:
             lambda: not cluster.has_second_cluster(), "the second cluster stopped", MEETS_WITHIN_S, promise="V14"
         )
 
-    # ---- docs/operate/operations.md
+    # ---- docs/operate/disk-failures.md
 
     async def _lose_last_replicas(self) -> None:
         cluster = self._cluster
@@ -225,7 +225,7 @@ class Recipes:
             self._free_space()
             self._start(others)
 
-    # ---- docs/operate/backup.md
+    # ---- docs/operate/directory-copies.md
 
     async def _restore(self, stopped: Collection[int], restored: Collection[int], **what: bool) -> None:
         copy = self.rng.choice(self.copies)
@@ -263,7 +263,7 @@ class Recipes:
     async def _restore_two(self) -> None:
         await self._restore(self._cluster.node_ids, self.rng.sample(self._voters(), 2), data=True, metadata=True)
 
-    # ---- docs/operate/tiered-storage.md
+    # ---- docs/operate/store-failures.md and docs/operate/take-over.md
 
     async def _fail_store(self) -> None:
         """H2: records wait for the store, so health must report it, whatever the store does."""
