@@ -275,6 +275,27 @@ def test_every_page_is_in_the_index():
     assert [] == [name for name in names if f"({name})" not in text]
 
 
+def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_needs():
+    """A new cluster has the latest version, so the other pages would burden most readers with the past."""
+    pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
+    naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
+    not_yet_rewritten = {
+        "group-settings.md",
+        "moving-in.md",
+        "performance.md",
+        "schemas.md",
+        "topic-settings.md",
+        "transactions.md",
+    }
+    assert {"upgrade.md"} == naming - not_yet_rewritten
+
+
+def test_every_alert_leads_to_a_recipe():
+    operate = ROOT / "docs" / "operate"
+    alerts = re.findall(r"- alert: (\w+)", (operate / "monitoring" / "alerts.yml").read_text())
+    assert sorted(alerts) == sorted(re.findall(r"`(Kraft[A-Z]\w+)`", (operate / "troubleshooting.md").read_text()))
+
+
 def test_the_pages_that_code_names_exist():
     sources = subprocess.run(
         ["git", "grep", "-ohE", r"docs/[a-z0-9/-]+\.(md|yml|json)"],
