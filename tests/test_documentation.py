@@ -31,6 +31,7 @@ TOPIC_SETTINGS = (ROOT / "docs" / "reference" / "topic-settings.md").read_text()
 GROUP_SETTINGS = (ROOT / "docs" / "reference" / "group-settings.md").read_text()
 HTTP_ERRORS = (ROOT / "docs" / "reference" / "http-errors.md").read_text()
 KAFKA_APIS = (ROOT / "docs" / "reference" / "kafka-apis.md").read_text()
+COMMANDS = (ROOT / "docs" / "reference" / "commands.md").read_text()
 LIMITS = (ROOT / "docs" / "reference" / "limits.md").read_text()
 INVARIANTS = (ROOT / "docs" / "internals" / "invariants.md").read_text()
 
@@ -212,6 +213,28 @@ def test_every_command_and_option_that_is_named_exists():
                 problems.append(f"{page}: `{text}`: {command.name} has no option {option}")
     assert [] == problems
     assert count > 20, "the commands in the pages are not found any more"
+
+
+def runnable_commands(command, name):
+    """The full name of the command and of each command below it, except for groups that only hold other commands."""
+    is_group = isinstance(command, click.Group)
+    if not is_group or command.invoke_without_command:
+        yield name
+    if is_group:
+        context = click.Context(command)
+        for word in command.list_commands(context):
+            yield from runnable_commands(command.get_command(context, word), f"{name} {word}")
+
+
+def test_the_reference_lists_every_command_and_every_common_option():
+    from cli.main import root  # noqa: PLC0415 - as above
+
+    listed = [row[0].strip("`") for row in rows(COMMANDS, "All commands") if row[0].startswith("`")]
+    assert sorted(set(runnable_commands(root, "kraft")) - {"kraft"}) == sorted(listed), "add a row to commands.md"
+    options = {
+        option for row in rows(COMMANDS, "Options of every command") for option in re.findall(r"`(-\S+?)[ `]", row[0])
+    }
+    assert {option for parameter in root.params for option in parameter.opts} - {"--version"} == options
 
 
 # -- the pages -------------------------------------------------------------------------------------------------------

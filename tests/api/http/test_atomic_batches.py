@@ -15,6 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.transactions.calls import AbortTransaction
 from tests.api.http.real_groups import C
 from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
+from tests.manual.blocks import blocks_of
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
@@ -331,7 +332,8 @@ async def test_a_batch_waits_for_a_pending_offset(api, source):
 
 
 async def test_the_lines_of_the_page_print_what_it_shows(api):
-    lines = "".join(re.findall(r"```sh\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)).splitlines()
+    # The fixture's three nodes stand in for the node that the page starts.
+    lines = "".join(block.text for block in blocks_of(PAGE) if block.text != "kraft up\n").splitlines()
     shown = [line for line in lines if line.startswith("{")]
     script = "\n".join("echo ' shown'" if line in shown else re.sub("^curl", "echo; curl", line) for line in lines)
     script = script.replace("http://127.0.0.1:8082", api.cluster.url(""))
