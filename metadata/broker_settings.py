@@ -130,36 +130,43 @@ _ALL: Final = (
     *(_topic_default(config) for config in TOPIC_CONFIGS.values() if config.name not in NOT_BROKER_WIDE),
     _limit("log.cleaner.backoff.ms", 15_000, (10, MAX_INT64), "How often the cleaner looks for work."),
     _limit("log.cleaner.dedupe.buffer.size", 128 << 20, (1024, MAX_INT64),
-           "Memory for the keys of one cleaning, 24 bytes each and a quarter of it free; what does not fit is "
-           "cleaned next time."),
+           "Memory for the keys of one compaction, which takes 24 bytes for each key and leaves a quarter free. Keys "
+           "that do not fit are compacted the next time."),
     _limit(CLEANER_RATE, 32 << 20, (1, MAX_INT64),
-           "How many bytes a second the cleaner reads and writes. Kafka: no limit."),
+           "The most bytes that the cleaner reads and writes in a second. Kafka's default is no limit."),
     _limit("max.connections", 10_000, (1, MAX_INT32),
-           "Connections of all clients, HTTP and Kafka together. Above it one is closed, over HTTP with 429."),
-    _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Connections from one address."),
+           "Most connections of all clients, HTTP and Kafka together. A further connection is closed, over HTTP with "
+           "429."),
+    _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Most connections from one IP address."),
     _limit("producer.id.expiration.ms", 86_400_000, (1000, MAX_INT32),
-           "A partition forgets an idempotent producer that has not written for this long while the node ran."),
+           "A partition forgets an idempotent producer that has not written for this long. Only the time while the "
+           "node runs counts."),
     _of_keeping(WANTED_VOTERS, ConfigType.STRING, "",
-                "How many voters the cluster keeps by itself: 1, 3 or 5; with 0 they change only on request.",
+                "How many voters the cluster maintains by itself: 1, 3 or 5. With 0, the voters change only on "
+                "request.",
                 choices=("0", "1", "3", "5")),
     _of_keeping(REPLICA_MOVES, ConfigType.STRING, "",
-                "`repair`: the cluster restores the replicas of lost brokers, and adds those of growing topics. "
-                "`balance`: it also fills new brokers. `off`: it moves none.", choices=("off", "repair", "balance")),
+                "With `repair`, the cluster replaces the replicas of lost brokers and adds replicas to topics that "
+                "grow with it. With `balance` it also moves replicas to new brokers, and with `off` it moves none.",
+                choices=("off", "repair", "balance")),
     _of_keeping(LOST_AFTER, ConfigType.LONG, "900000",
-                "A broker that is down for this long counts as lost, and others take over its replicas and its vote.",
+                "A broker that is down for this long counts as lost, and other brokers take over its replicas and its "
+                "vote.",
                 minimum=1000),
     _of_keeping(DISK_PERCENT_MAX, ConfigType.INT, "80",
-                "The cluster copies no replica by itself to a broker with a disk that is fuller than this.",
+                "The cluster's automatic moves pass over a broker whose disk is fuller than this percentage.",
                 minimum=0, maximum=100),
     DynamicSetting(
         TopicConfig(name=PRESETS_FOR_ALL, type=ConfigType.BOOLEAN, default="false", broker_key=PRESETS_FOR_ALL,
-                    documentation="Whether a share group that a Kafka client begins gets the presets too, with a topic "
-                    "for its dead letters. Groups that have had a worker stay as they are. Kafka does not have it."),
+                    documentation="Whether new share groups of Kafka clients get the presets too, including a topic "
+                    "for dead letters; groups that have already had a worker do not change. Kafka does not have this "
+                    "setting."),
         None, is_of_one_broker=False, metadata_version=SAFEGUARDS_METADATA_VERSION),
     DynamicSetting(
         TopicConfig(name=SLOW_DISK_HANDOVER, type=ConfigType.BOOLEAN, default="true", broker_key=SLOW_DISK_HANDOVER,
-                    documentation="Whether a node whose disk is much slower than those of the other replicas gives up "
-                    "its leaderships and leaves the in-sync replicas until it is well. Kafka does not have it."),
+                    documentation="Whether a node with a much slower disk than the other replicas gives up its "
+                    "leaderships and leaves the in-sync replicas until the disk is fast again. Kafka does not have "
+                    "this setting."),
         None, is_of_one_broker=True, metadata_version=SAFEGUARDS_METADATA_VERSION),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),

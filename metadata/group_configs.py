@@ -74,43 +74,45 @@ def _text(name: str, kind: ConfigType, default: str, documentation: str, choices
 # fmt: off
 _CONFIGS: Final = (
     _number(CONSUMER_ASSIGNMENT_INTERVAL, 0, (0, MAX_INT32),
-            "The shortest time between two assignments. A large group waits at least 1 ms for every 10 members and "
-            "partitions. Kafka: 1 s."),
+            "The shortest time between two assignments (Kafka's default is 1 s). A large group waits at least 1 ms for "
+            "every 10 members and partitions."),
     TopicConfig(name="consumer.assignor.offload.enable", type=ConfigType.BOOLEAN, default="true", has_effect=False,
                 broker_key="group.consumer.assignor.offload.enable",
                 documentation="Accepted without effect. The coordinator computes assignments itself."),
     _number(CONSUMER_HEARTBEAT_INTERVAL, 5_000, (TIME_MS_MIN, MAX_INT32),
-            "How often members send a heartbeat: at least twice in a session, and every 500 ms while they wait for "
-            "partitions."),
+            "How often members send a heartbeat. They send at least two in each session timeout, and one every 500 ms "
+            "while they wait for partitions."),
     _number(CONSUMER_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
     _text(DEAD_LETTER_COPY, ConfigType.BOOLEAN, "false",
           "Whether a dead letter has the record's key and value, and not only headers."),
     _text(DEAD_LETTER_TOPIC, ConfigType.STRING, "",
-          "The topic for records that are rejected or have used up their deliveries; it begins with `dlq.`. Without "
-          "one they are dropped."),
+          "The topic for records that are rejected or have used up their deliveries; its name must begin with `dlq.`. "
+          "Without such a topic, these records are dropped."),
     replace(_number("share.assignment.interval.ms", 0, (0, MAX_INT32),
                     "Accepted without effect. A member gets its partitions with each heartbeat."), has_effect=False),
     replace(_text("share.assignor.offload.enable", ConfigType.BOOLEAN, "true",
                   "Accepted without effect. The coordinator computes assignments itself."), has_effect=False),
     _text(SHARE_START, ConfigType.STRING, "latest",
-          "Where the group starts in a topic: `latest`, `earliest`, or as `by_duration:PT1H` an hour back."),
-    _number(SHARE_DELIVERY_LIMIT, 5, (1, SHARE_DELIVERIES_MAX), "How often a record is given out at most."),
+          "Where the group starts in a topic: `latest`, `earliest`, or some time back. For example, `by_duration:PT1H` "
+          "starts an hour back."),
+    _number(SHARE_DELIVERY_LIMIT, 5, (1, SHARE_DELIVERIES_MAX), "The most times that a record is given to a worker."),
     _number(SHARE_HEARTBEAT_INTERVAL, 5_000, (TIME_MS_MIN, MAX_INT32),
-            "How often members send a heartbeat: at least twice in a session, and every 500 ms while they wait for "
-            "partitions."),
+            "How often members send a heartbeat. They send at least two in each session timeout, and one every 500 ms "
+            "while they wait for partitions."),
     _text(SHARE_ISOLATION, ConfigType.STRING, "read_uncommitted",
-          "`read_committed`: give out no records of open or aborted transactions. `read_uncommitted`: all.",
+          "With `read_committed`, workers get no records of open or aborted transactions. With `read_uncommitted`, "
+          "they get all records.",
           "read_committed read_uncommitted"),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
-            "How many records of a partition may be given out and not finished: locked, delayed or waiting for their "
-            "copy. 1 keeps the partition's order."),
+            "The most records of a partition that may be locked, delayed or on their way to the dead letters at one "
+            "time. With 1, jobs run in the partition's order."),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "How long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
     replace(_text(SHARE_DELAYS, ConfigType.STRING, "",
-                  "The wait after a record's first release, after its second and so on, with commas; the last one "
-                  "repeats. Kafka does not have it."), lists_numbers=True),
+                  "How long a record waits after its first release, after its second and so on, separated by commas; "
+                  "the last delay repeats. Kafka does not have this setting."), lists_numbers=True),
     _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
 )

@@ -176,15 +176,15 @@ def _throttled(side: str) -> TopicConfig:
 # fmt: off
 _CONFIGS: Final = (
     _choice("cleanup.policy", "delete", "log.cleanup.policy", "compact delete",
-            "`delete`: drop whole segments by age and size. `compact`: keep the last record of each key. "
-            "`compact,delete`: both. Empty: keep all."),
+            "`delete` drops whole segments by age and size, `compact` keeps the last record of each key, and "
+            "`compact,delete` does both. An empty value keeps all records."),
     _number("compression.gzip.level", "-1", "compression.gzip.level", (-1, 9),
             "The gzip level of batches that the broker builds from HTTP requests, 1 to 9; -1 means 6."),
     _number("compression.lz4.level", "9", "compression.lz4.level", (1, 17),
             "The lz4 level of batches that the broker builds from HTTP requests, 1 to 17."),
     _choice("compression.type", "producer", "compression.type", "producer uncompressed gzip snappy lz4 zstd",
-            "The codec of batches that the broker builds from HTTP requests: `producer` and `uncompressed` (none), "
-            "`gzip`, `snappy`, `lz4`, `zstd`. Batches of producers do not change."),
+            "The codec of batches that the broker builds from HTTP requests: `gzip`, `snappy`, `lz4` or `zstd`, or "
+            "none with `producer` and `uncompressed`. The batches of Kafka producers are stored as they come."),
     _number("compression.zstd.level", "3", "compression.zstd.level", (-131072, 22),
             "The zstd level of batches that the broker builds from HTTP requests, up to 22."),
     _flag(KEY_VALIDATION, KEY_VALIDATION, "Refuse keys that do not name a schema of the subject `TOPIC-key`."),
@@ -195,7 +195,8 @@ _CONFIGS: Final = (
     _ignored(_number("file.delete.delay.ms", "60000", "log.segment.delete.delay.ms", (0, MAX_INT64),
                      "Brokers remove files of deleted segments at once.")),
     _number("flush.messages", "1", "log.flush.interval.messages", (1, MAX_INT64),
-            "Sync to disk after this many records. With 1 (Kafka: never) acknowledged records survive a power cut."),
+            "Sync to disk after this many records. With 1, acknowledged records survive a power cut; Kafka's default "
+            "is never to sync."),
     _number("flush.ms", _FOREVER, "log.flush.interval.ms", (0, MAX_INT64),
             "The longest time until a sync to disk if `flush.messages` is above 1."),
     _ignored(_throttled("follower")),
@@ -203,46 +204,50 @@ _CONFIGS: Final = (
             "How many bytes of log one entry of the offset index covers."),
     _ignored(_throttled("leader")),
     _number("local.retention.bytes", "-2", "log.local.retention.bytes", (-2, MAX_INT64),
-            "How much of a partition stays on the disks once the store has it; -2: as `retention.bytes`."),
+            "How many bytes of a partition stay on the disks once the store has them. With -2, `retention.bytes` "
+            "applies."),
     _number("local.retention.ms", "-2", "log.local.retention.ms", (-2, MAX_INT64),
-            "How long records stay on the disks once the store has them; -2: as `retention.ms`."),
+            "How long records stay on the disks once the store has them. With -2, `retention.ms` applies."),
     _number("max.compaction.lag.ms", _FOREVER, "log.cleaner.max.compaction.lag.ms", (1, MAX_INT64),
-            "Compact a log with older records, whatever `min.cleanable.dirty.ratio` says; segments end at this age."),
+            "Compact a log that has uncompacted records older than this, whatever `min.cleanable.dirty.ratio` says. A "
+            "segment is also closed at this age."),
     _number("max.message.bytes", "1048588", "message.max.bytes", (0, MAX_INT32),
-            "Largest record batch, compressed. Larger HTTP requests are cut into several; a record that fits in none: "
-            "413."),
+            "Largest record batch, after compression. A larger HTTP request is split into several batches, and a "
+            "single record that does not fit gets 413."),
     _number("message.timestamp.after.max.ms", _HOUR_MS, "log.message.timestamp.after.max.ms", (0, MAX_INT64),
-            "A record dated further ahead of the broker's clock is refused (INVALID_TIMESTAMP, HTTP 400). With "
-            "`CreateTime` only."),
+            "Refuse a record whose timestamp is further ahead of the broker's clock than this (INVALID_TIMESTAMP, HTTP "
+            "400). Applies only with `CreateTime`."),
     _number("message.timestamp.before.max.ms", _FOREVER, "log.message.timestamp.before.max.ms", (0, MAX_INT64),
-            "The same for a record dated further behind the broker's clock."),
+            "Refuse a record whose timestamp is further behind the broker's clock than this. Applies only with "
+            "`CreateTime`."),
     _choice("message.timestamp.type", "CreateTime", "log.message.timestamp.type", "CreateTime LogAppendTime",
-            "`CreateTime`: the producer sets a record's timestamp. `LogAppendTime`: the broker does when it appends."),
+            "With `CreateTime`, the producer sets a record's timestamp. With `LogAppendTime`, the broker sets it when "
+            "it appends the record."),
     TopicConfig(name="min.cleanable.dirty.ratio", type=ConfigType.DOUBLE, default="0.5", minimum=0, maximum=1,
                 broker_key="log.cleaner.min.cleanable.ratio",
-                documentation="Compact a log when more than this part of it is not compacted."),
+                documentation="Compact a log when more than this fraction of it is not compacted yet."),
     _number("min.compaction.lag.ms", "0", "log.cleaner.min.compaction.lag.ms", (0, MAX_INT64),
-            "Do not compact younger records."),
+            "Do not compact records that are younger than this."),
     _number("min.insync.replicas", "1", "min.insync.replicas", (1, MAX_INT32),
-            "How many in-sync replicas must store a write with `acks=all`; capped at the number of replicas. "
-            "`kraft up -n 3`: 2."),
+            "How many in-sync replicas must store a write with `acks=all`, or all replicas if the topic has fewer. "
+            "`kraft up -n 3` sets 2."),
     TopicConfig(name=MIRROR_SOURCE, type=ConfigType.STRING, default="", broker_key=MIRROR_SOURCE,
-                documentation="What the topic is a copy of. It is read-only until `kraft mirror promote` or "
-                "`kraft restore` deletes the setting. Only a new topic can get it."),
+                documentation="The source of which this topic is a copy; only a new topic can get this setting. The "
+                "topic is read-only until `kraft mirror promote` or `kraft restore` deletes the setting."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
     _flag("remote.log.copy.disable", "remote.log.copy.disable",
-          "Copy no more records to the store; those that it has can still be read."),
+          "Copy no more records to the store. The records that are already there stay readable."),
     _flag("remote.log.delete.on.disable", "remote.log.delete.on.disable",
           "Allow `remote.storage.enable=false`, which deletes the topic's records in the store."),
     _flag("remote.storage.enable", "remote.storage.enable",
           "Copy the records to the cluster's store. A new topic gets the value of `log.remote.storage.enable`."),
     _number("retention.bytes", "-1", "log.retention.bytes", (-1, MAX_INT64),
-            "Drop the oldest segments of a partition above this size; -1: no limit."),
+            "Drop the oldest segments when a partition is larger than this. -1 means no limit."),
     _number("retention.ms", _WEEK_MS, "log.retention.ms", (-1, MAX_INT64),
-            "Drop segments whose newest record is older; -1: no limit. Where that record is dated too far ahead "
-            "(`message.timestamp.after.max.ms`), the file's own time counts."),
+            "Drop segments whose newest record is older than this; -1 means no limit. If that record's timestamp is "
+            "too far in the future (`message.timestamp.after.max.ms`), the time of the segment's file counts instead."),
     _flag(PAYLOAD_VALIDATION, PAYLOAD_VALIDATION,
-          "Where keys or values must name a schema, also refuse those that do not fit it."),
+          "If keys or values must name a schema, also check that their content fits that schema."),
     _number("segment.bytes", str(1 << 30), "log.segment.bytes", (14, MAX_INT32),
             "Start a new segment file at this size."),
     _number("segment.index.bytes", str(10 << 20), "log.index.size.max.bytes", (12, MAX_INT32),
@@ -250,10 +255,11 @@ _CONFIGS: Final = (
     _ignored(_number("segment.jitter.ms", "0", "log.roll.jitter.ms", (0, MAX_INT64),
                      "A new segment starts exactly at the age of `segment.ms`.")),
     _number("segment.ms", _WEEK_MS, "log.roll.ms", (1, MAX_INT64),
-            "Start a new segment at this age, so that retention can drop the old one."),
+            "Start a new segment when the current segment reaches this age, so that retention can drop the old "
+            "records."),
     TopicConfig(name="unclean.leader.election.enable", type=ConfigType.BOOLEAN, default="false",
                 broker_key="unclean.leader.election.enable",
-                documentation="Elect a replica that may lack acknowledged records if no other can lead."),
+                documentation="If no complete replica can lead, elect a replica that may lack acknowledged records."),
 )
 # fmt: on
 

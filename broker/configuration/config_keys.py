@@ -44,13 +44,15 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Same as `node.id`; both may be set to the same value.",
         field="node_id", default_text="`1`"),
     Key("process.roles", choices("broker", "controller"),
-        "Every node is a `broker`; a `controller` may also vote. By default those of `controller.quorum.voters` may.",
+        "Every node is a `broker`, and a node that is also a `controller` may vote. By default, the nodes in "
+        "`controller.quorum.voters` may vote.",
         field="roles", default_text="`broker,controller`", kind="list"),
     Key("node.directory", word,
-        "Folder of `meta.properties`. If only `log.dirs` is set: `__cluster_metadata` in its first entry.",
+        "Folder of `meta.properties`. If you set only `log.dirs`, it is `__cluster_metadata` in the first log "
+        "directory.",
         field="node_directory", default_text="`kraft-data/node-1`", kind="path"),
     Key("log.dirs", split_list,
-        "Folders for partitions, one per disk. A new partition goes to the folder with the fewest.",
+        "Folders for partitions, one per disk. A new partition goes to the folder with the fewest partitions.",
         field="log_directories", default_text="`data` in `node.directory`", kind="paths"),
     Key("log.dir", split_list,
         "Same as `log.dirs`, which takes precedence.",
@@ -59,11 +61,11 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Folder of the quorum's journal, vote and snapshots. A separate fast disk speeds up elections.",
         field="metadata_directory", default_text="`metadata` in `node.directory`", kind="path"),
     Key("controller.quorum.voters", voters,
-        "`id@host:port` of the 1, 3 or 5 voters that form the cluster, the same on all of them; later only the nodes "
-        "to contact first. By default, this node only.",
+        "The 1, 3 or 5 voters that form the cluster, as `id@host:port` and the same on all of them (by default only "
+        "this node). Once the cluster exists, the list only says which nodes to contact first.",
         field="voters", default_text="`1@127.0.0.1:9093`", kind="list"),
     Key("http.listeners", listeners("http", "https"),
-        "`http://host:port` or `https://host:port`, one or more.",
+        "One or more addresses of the HTTP API, as `http://host:port` or `https://host:port`.",
         field="http_listeners", default_text="`http://127.0.0.1:8082`", kind="list"),
     Key("advertised.http.listeners", listeners("http", "https"),
         "Address for other nodes and for `X-Leader-Url`. Required if `http.listeners` binds all addresses.",
@@ -72,15 +74,15 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Address for Raft and requests to the controller. By default the node's entry in the voter list.",
         field="peer_listener", default_text="`127.0.0.1:9093`", kind="address"),
     Key("advertised.peer.listeners", endpoint,
-        "Address under which other nodes reach this one. If it listens on all addresses, by default its entry in the "
-        "voter list.",
+        "Address at which other nodes reach this node. If `peer.listeners` binds all addresses, the default is the "
+        "node's entry in the voter list.",
         field="advertised_peer", default_text="that of `peer.listeners`", kind="address"),
     Key("listeners", listeners(),
         "Addresses for Kafka clients and other brokers, as `NAME://host:port`.",
         field="kafka_listeners", default_text="`PLAINTEXT://127.0.0.1:9092`", kind="list"),
     Key("advertised.listeners", listeners(),
-        "The address of each listener for clients, by name. Without a host: the listener's, else this machine's name. "
-        "Required for a listener at `0.0.0.0` or `[::]`.",
+        "The address that clients are given for each listener, required for a listener at `0.0.0.0` or `[::]`. An "
+        "entry without a host gets the listener's host, or else this machine's name.",
         field="advertised_kafka", default_text="those of `listeners`", kind="list"),
     Key("listener.security.protocol.map", listener_protocols,
         "Protocol of each listener name: `CLIENTS:SASL_SSL,BROKERS:SSL`.",
@@ -90,23 +92,26 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "SSL.",
         field="replication_listener", default_text="`PLAINTEXT`, else the first", kind="name"),
     Key("controller.listener.names", split_list,
-        "Kafka's setting: these entries of `listeners` are for the peer link.",
+        "Names of the entries in `listeners` that are for the link between nodes, as in Kafka's files.",
         field="controller_listener_names", kind="list"),
     Key("http.ssl.certificate", word,
-        "PEM certificate chain of `https://` listeners. Include a private authority at the end.",
+        "PEM certificate chain of `https://` listeners. If a private authority has signed it, put that authority's "
+        "certificate at the end.",
         field="http_ssl_certificate", kind="path"),
     Key("http.ssl.key", word,
         "Key of `http.ssl.certificate`, in PEM without a passphrase.",
         field="http_ssl_key", kind="path"),
     Key("http.ssl.authorities", word,
-        "Authorities that sign the HTTPS certificates of other nodes, for forwarded requests. By default the system's, "
-        "those of `peer.ssl.authorities`, and those in `http.ssl.certificate`.",
+        "Authorities that sign the HTTPS certificates of the nodes to which this node forwards requests. By default "
+        "the node trusts the system's authorities, and those in `peer.ssl.authorities` and `http.ssl.certificate`.",
         field="http_ssl_authorities", kind="path"),
     Key("http.ssl.client.auth", choice("none", "requested", "required"),
-        "Whether clients of `https://` listeners show a certificate by `http.ssl.authorities`.",
+        "Whether clients of `https://` listeners must present a certificate that one of `http.ssl.authorities` has "
+        "signed.",
         default="none", field="http_ssl_client_auth", kind="choice"),
     Key("kafka.ssl.certificate", word,
-        "PEM certificate chain of SSL listeners. With `kafka.ssl.authorities` it must also have the name `node-<id>`.",
+        "PEM certificate chain of SSL listeners. If `kafka.ssl.authorities` is set, the certificate must also have the "
+        "name `node-<id>`.",
         field="kafka_ssl_certificate", kind="path"),
     Key("kafka.ssl.key", word,
         "Key of `kafka.ssl.certificate`, in PEM without a passphrase.",
@@ -115,7 +120,8 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Authorities that sign the certificates of other brokers on the replication listener.",
         field="kafka_ssl_authorities", kind="path"),
     Key("peer.ssl.certificate", word,
-        "PEM certificate with the name `node-<id>`. Set all three `peer.ssl.*` or none.",
+        "PEM certificate for the link between nodes, with the name `node-<id>`. Set all three `peer.ssl.*` keys or "
+        "none.",
         field="peer_ssl_certificate", kind="path"),
     Key("peer.ssl.key", word,
         "Key of `peer.ssl.certificate`.",
@@ -126,11 +132,12 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
 )
 _TOKENS: Final = (
     Key("sasl.oauthbearer.jwks.endpoint.url", key_set_url,
-        "Where the public keys are that sign tokens for OAUTHBEARER and for `Authorization: Bearer`: `https://...` or "
-        "`file:...`; `http://` only on this machine or with `insecure.listeners`. Without it there are no tokens.",
+        "The `https://` or `file:` URL of the public keys that verify tokens; without it, the node accepts no tokens. "
+        "`http://` works only for this machine or with `insecure.listeners`.",
         part="tokens", field="keys_url", kind="url"),
     Key("sasl.oauthbearer.expected.audience", split_texts,
-        "Accept only tokens for one of these audiences; `*`: for any. Without it, only tokens that name none.",
+        "Accept only tokens for one of these audiences, or for any audience with `*`. Without this setting, only "
+        "tokens that name no audience are accepted.",
         default_text="none", part="tokens", field="audiences", kind="list"),
     Key("sasl.oauthbearer.expected.issuer", word,
         "Accept only tokens of this issuer.",
@@ -142,7 +149,7 @@ _TOKENS: Final = (
         "How far the issuer's clock may differ from this node's.",
         default=30, part="tokens", field="clock_skew_s"),
     Key("sasl.oauthbearer.jwks.endpoint.refresh.ms", Integer(1000, MAX_INT64),
-        "Interval at which the keys are read again. A token with an unknown key causes it too.",
+        "How often the public keys are read again. A token with an unknown key also makes the node read them.",
         default=3_600_000, part="tokens", field="refresh_ms"),
     Key("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Integer(1, MAX_INT64),
         "First wait after the keys could not be read; it doubles each time.",

@@ -76,13 +76,14 @@ class NodeConfig:
     node_id: int
     cluster_id: str | None = setting(
         "cluster.id", word, None,
-        "Refuse data directories of other clusters. By default the cluster of `meta.properties`.",
+        "Refuse data directories that belong to a different cluster. The default is the id in `meta.properties`.",
     )
     roles: frozenset[str]
     voters: Mapping[int, tuple[str, int]]
     rack: str | None = setting(
         "broker.rack", word, None,
-        "Replicas of new partitions are spread over racks, as in Kafka, and in a rack over machines.",
+        "The rack of this node. The replicas of a new partition are spread over racks, as in Kafka, and over the "
+        "machines within a rack.",
     )
 
     node_directory: Path  # meta.properties, formation.properties, kraft.log
@@ -121,7 +122,7 @@ class NodeConfig:
     )
     authorizer_class_name: str = setting(
         "authorizer.class.name", word, "",
-        "Kafka's setting: any value makes a new cluster apply ACLs from its start.", default_text="none",
+        "With any value, a new cluster applies ACLs from its start. The key is Kafka's.", default_text="none",
     )
     super_users: tuple[str, ...] = setting(
         "super.users", principals, (),
@@ -130,39 +131,41 @@ class NodeConfig:
     )
     allow_everyone_if_no_acl_found: bool = switch(
         "allow.everyone.if.no.acl.found",
-        "Allow everything on a resource that no ACL is about.",
+        "Allow everything on a resource that has no ACL.",
         default=False,
     )
 
     http_allowed_hosts: tuple[str, ...] = setting(
         "http.allowed.hosts", host_names, (),
-        "More names under which clients reach the node over HTTP, such as a proxy's: `kafka.example.com`. Addresses, "
-        "advertised names, and names that only exist in private networks are allowed.", default_text="none",
+        "Further host names by which clients reach the node over HTTP, such as a proxy's `kafka.example.com`. IP "
+        "addresses, advertised names and names that exist only in private networks are always allowed.",
+        default_text="none",
         kind="list",
     )
     http_allowed_origins: tuple[str, ...] = setting(
         "http.allowed.origins", origins, (),
-        "Web pages of these origins may use the HTTP API as programs do (CORS): `https://app.example.com`.",
+        "Origins whose web pages may use the HTTP API (CORS), such as `https://app.example.com`.",
         default_text="none", kind="list",
     )
     http_receipt_timestamp_format: str = setting(
         "http.receipt.timestamp.format", choice("ms", "date-time"), "ms",
-        "How receipts of written records have their `timestamp`: `ms` since 1970, or `date-time` (RFC 3339), which "
-        "clients need that are made from Confluent's OpenAPI document.", kind="choice",
+        "The format of `timestamp` in the answer to a write: `ms` since 1970, or `date-time` (RFC 3339). Clients that "
+        "are generated from Confluent's OpenAPI document need `date-time`.", kind="choice",
     )
     schema_registry_url: str = setting(
         "schema.registry.url", http_url, "",
-        "Another schema registry to use instead of the cluster's own: `https://user:password@host:8081`, or without a "
-        "user. Write a `%` of the password as `%25`.",
+        "Another schema registry to use instead of the cluster's own, as `https://host:8081` or "
+        "`https://user:password@host:8081`. Write a `%` in the password as `%25`.",
         default_text="none", kind=HIDDEN,
     )
     http_header_timeout_ms: int = setting(  # limits how long a slow-loris client holds a connection
         "http.header.timeout.ms", Integer(100, 600_000), 10_000,
-        "Close a connection whose request head is not complete by then.",
+        "Close a connection if the headers of a request have not arrived within this time.",
     )
     http_body_timeout_ms: int = setting(
         "http.body.timeout.ms", Integer(100, 3_600_000), 30_000,
-        "Answer 408 if a body is not complete by then. Kafka requests have as long, and above 16 MiB more.",
+        "Answer 408 if the body of a request has not arrived within this time. Kafka requests have the same limit, and "
+        "get more time if they exceed 16 MiB.",
     )
     connections_max_idle_ms: int | None = setting(
         "connections.max.idle.ms", Integer(100, MAX_INT64), None,
@@ -172,16 +175,17 @@ class NodeConfig:
     max_connections_per_ip: int = dynamic_setting("max.connections.per.ip")
     http_body_max_bytes: int = setting(  # JSON of 100 MiB would hold the loop for a second
         "http.body.max.bytes", Integer(1024, MAX_INT32), 16 * 2**20,
-        "Largest HTTP body, also when decompressed; larger ones get 413. By default `socket.request.max.bytes` if set.",
+        "Largest HTTP body, before and after decompression; a larger body gets 413. If `socket.request.max.bytes` is "
+        "set, that is the default.",
     )
     socket_request_max_bytes: int = setting(  # as Kafka: clients send the records of all partitions in one request
         "socket.request.max.bytes", Integer(1024, MAX_INT32), 100 * 2**20,
-        "Largest Kafka request. A larger one is logged and its connection closed.",
+        "Largest Kafka request. The node logs a larger request and closes its connection.",
     )
     queued_max_request_bytes: int = setting(
         "queued.max.request.bytes", Integer(1024, MAX_INT64), 256 * 2**20,
-        "Memory for the requests and unread answers of HTTP clients; beyond it they get 429. Kafka clients have as "
-        "much again, half for requests and half for answers; beyond it, large requests and consumers' fetches wait.",
+        "Memory for the requests and unread answers of HTTP clients, who get 429 when it is used up. Kafka clients get "
+        "the same amount again, and wait when it is used up.",
     )
     fetch_max_bytes: int = setting(  # Kafka: 55 MiB; as above
         "fetch.max.bytes", Integer(1024, MAX_INT32), 8 * 2**20,
@@ -189,7 +193,8 @@ class NodeConfig:
     )
     fetch_session_slots: int = setting(
         "max.incremental.fetch.session.cache.slots", Integer(0, 1_000_000), 1_000,
-        "Most fetch sessions (KIP-227) at a time; those of brokers take precedence over clients'.",
+        "Most fetch sessions (KIP-227) at a time. The sessions of brokers take precedence over the sessions of "
+        "clients.",
     )
 
     num_partitions: int = setting(
@@ -198,32 +203,37 @@ class NodeConfig:
     )
     default_replication_factor: int = setting(
         "default.replication.factor", Integer(-1, 32_767), 1,
-        "Replicas of a new topic if the request names no number. With -1 it gets up to 3 as the cluster grows. "
+        "Replicas of a new topic if the request names no number; with -1 the topic gets up to 3 as the cluster grows. "
         "`kraft up` sets -1, and `kraft up -n 3` sets 3.",
     )
     auto_create_topics_enable: bool = switch(  # Kafka: true; a typo in a topic's name should be an error
         "auto.create.topics.enable",
-        "Create a topic when a Kafka client asks for it. Kafka and `kraft up`: `true`.",
+        "Create a missing topic when a Kafka client asks for it. Kafka's default is `true`, and `kraft up` sets "
+        "`true`.",
         default=False,
     )
 
     broker_session_timeout_ms: int | None = setting(
         "broker.session.timeout.ms", Integer(500, 600_000), None,
-        "Fence a broker after this long without a heartbeat; at least twice the heartbeat interval.",
+        "Take a broker out of service after this long without a heartbeat. It must be at least twice the heartbeat "
+        "interval.",
         default_text="`3000`; `6000` in a cluster formed before 0.3.0",
     )
     broker_heartbeat_interval_ms: int = setting(
         "broker.heartbeat.interval.ms", Integer(50, HEARTBEAT_INTERVAL_MS_MAX), HEARTBEAT_INTERVAL_MS_MAX,
-        "Interval of a broker's heartbeats to the controller, from 50; a higher value than 500 counts as 500.",
+        "How often a broker sends a heartbeat to the controller. The minimum is 50, and a value above 500 counts as "
+        "500.",
     )
     fast_failover_enable: bool = switch(
         "fast.failover.enable",
-        "Replace a node at once when its link closes and its port refuses connections. Set it alike on all nodes.",
+        "Replace a node at once when its link closes and its port refuses connections. Use the same value on all "
+        "nodes.",
         default=True,
     )
     quorum_election_timeout_ms: int = setting(
         "controller.quorum.election.timeout.ms", Integer(100, 60_000), 400,
-        "Shortest wait before an election; the longest is twice this. Raise it for distant or overloaded nodes.",
+        "A voter starts an election after waiting between this time and twice this time for the quorum's leader. Raise "
+        "it for distant or overloaded nodes.",
     )
     metadata_snapshot_entries: int | None = setting(
         "metadata.log.max.entries.between.snapshots", Integer(100, MAX_INT32), None,
@@ -236,11 +246,12 @@ class NodeConfig:
     )
     leader_imbalance_check_interval_seconds: int = setting(
         "leader.imbalance.check.interval.seconds", Integer(1, MAX_INT32), 300,
-        "Interval of the check for partitions that their preferred replica does not lead.",
+        "How often the controller looks for partitions that are not led by their preferred replica.",
     )
     leader_imbalance_per_broker_percentage: int = setting(
         "leader.imbalance.per.broker.percentage", Integer(0, 100), 10,
-        "Return a broker's leaderships only if others lead more than this percentage of its preferred partitions.",
+        "Give a broker its leaderships back only if other brokers lead more than this percentage of its preferred "
+        "partitions.",
     )
 
     slow_disk_handover_enable: bool = switch(
@@ -248,8 +259,8 @@ class NodeConfig:
     )
     replica_lag_time_max_ms: int = setting(
         "replica.lag.time.max.ms", Integer(1, MAX_INT64), 30_000,
-        "Remove a follower from the in-sync replicas after this long without catching up; after 2 s if its connection "
-        "has ended.",
+        "Remove a follower from the in-sync replicas if it has not caught up for this long. A follower whose "
+        "connection has ended is removed after 2 s.",
     )
     fetching: FetchingSettings = field(default_factory=FetchingSettings)
 
@@ -259,20 +270,22 @@ class NodeConfig:
 
     log_dir_reserved_bytes: int = setting(
         "log.dir.reserved.bytes", Integer(0, MAX_INT64), 64 * 2**20,
-        "Take no records when less space than this is free; the rest is for groups, transactions and metadata.",
+        "Refuse the records of clients when less space than this is free. The remaining space is for groups, "
+        "transactions and metadata.",
     )
     log_retention_check_interval_ms: int = setting(
         "log.retention.check.interval.ms", Integer(100, MAX_INT64), 300_000,
-        "Interval of the deletion of old segments.",
+        "How often retention deletes old segments.",
     )
     log_flush_offset_checkpoint_interval_ms: int = setting(
         "log.flush.offset.checkpoint.interval.ms", Integer(100, MAX_INT32), 60_000,
-        "Interval at which recovery points are written; also after every 128 MiB.",
+        "How often the node notes how far each log is synced, which shortens the check after a crash. It also does so "
+        "after every 128 MiB.",
     )
     log_max_open_files: int = setting(
         "log.max.open.files", Integer(16, 1_000_000), 1_000,
-        "Most open segment files, over all log directories. If the sum of this, `max.connections` and 200 exceeds "
-        "`ulimit -Hn`, both are lowered with a warning.",
+        "Most open segment files in all log directories together. If this number plus `max.connections` plus 200 "
+        "exceeds `ulimit -Hn`, the node lowers both settings and logs a warning.",
     )
     cleaning: CleaningSettings = field(default_factory=CleaningSettings)
     quotas: QuotaSettings = field(default_factory=QuotaSettings)
@@ -288,7 +301,8 @@ class NodeConfig:
     )
     log_format: str = setting(
         "log.format", choice("auto", "json", "console"), "auto",
-        "`json`, `console`, or `auto`: console on a terminal, else JSON.", kind="choice",
+        "The format of the node's own log: `json`, `console` or `auto`. `auto` means `console` on a terminal, and "
+        "`json` elsewhere.", kind="choice",
     )
     # fmt: on
 

@@ -42,11 +42,11 @@ class GroupSettings:
     )
     initial_rebalance_delay_ms: int = setting(  # Kafka: 3 s; members that one command starts need less
         "group.initial.rebalance.delay.ms", Integer(0, MAX_INT32), 200,
-        "How long a new group waits for more members. Kafka: 3 s.",
+        "How long a new group waits for more members. Kafka's default is 3 s.",
     )
     members_max: int = setting(
         "group.max.size", Integer(1, MAX_INT32), 10_000,
-        "Most members of a group. Kafka: no limit.",
+        "Most members of a group. Kafka's default is no limit.",
     )
     consumer_session_timeout_ms: int = group_default(CONSUMER_SESSION_TIMEOUT)
     consumer_heartbeat_interval_ms: int = group_default(CONSUMER_HEARTBEAT_INTERVAL)
@@ -61,7 +61,7 @@ class GroupSettings:
     )
     share_sessions_max: int = setting(
         "group.share.max.share.sessions", Integer(1, MAX_INT32), 10_000,
-        "Most members of share groups that fetch from this node. Kafka: 2,000.",
+        "Most members of share groups that fetch from this node. Kafka's default is 2,000.",
     )
     member_metadata_bytes_max: int = 1 << 20
     """Limit for one member's metadata of all its protocols: some ten thousand topics."""
@@ -73,8 +73,8 @@ class GroupSettings:
     )
     offsets_retention_ms: int = setting(
         "offsets.retention.minutes", Integer(1, MAX_INT32, factor=60_000), 7 * 24 * 3_600_000,
-        "Delete a group's offsets this long after its last member left; without group membership, this long after the "
-        "commit.",
+        "Delete a group's offsets this long after its last member has left. For a consumer that commits without "
+        "joining the group, the time counts from the commit.",
     )
     offsets_retention_check_interval_ms: int = setting(
         "offsets.retention.check.interval.ms", Integer(1, MAX_INT64), 600_000,
@@ -90,12 +90,13 @@ class GroupSettings:
     )
     topic_replication_factor: int = setting(
         "offsets.topic.replication.factor", Integer(1, 32_767), 1,
-        "Replicas of `__consumer_offsets`, which is created only when enough brokers are in service; clients retry "
-        "until then. Kafka: 3.", default_text="that of `default.replication.factor`",
+        "Replicas of `__consumer_offsets` (Kafka's default is 3). The topic is created only when enough brokers are in "
+        "service, and clients retry until then.", default_text="that of `default.replication.factor`",
     )
     topic_segment_bytes: int = setting(
         "offsets.topic.segment.bytes", Integer(1024, MAX_INT32), 2**20,
-        "Segment size of `__consumer_offsets`. A new coordinator reads all that is not compacted. Kafka: 100 MiB.",
+        "Segment size of `__consumer_offsets` (Kafka's default is 100 MiB). Small segments are compacted sooner, so a "
+        "new coordinator has less to read.",
     )
 
 
@@ -117,16 +118,18 @@ class TransactionSettings:
     )
     topic_replication_factor: int = setting(
         "transaction.state.log.replication.factor", Integer(1, 32_767), 1,
-        "Replicas of `__transaction_state`, which is created only when enough brokers are in service. Kafka: 3.",
+        "Replicas of `__transaction_state` (Kafka's default is 3). The topic is created only when enough brokers are "
+        "in service.",
         default_text="that of `offsets.topic.replication.factor`",
     )
     topic_min_in_sync_replicas: int | None = setting(
         "transaction.state.log.min.isr", Integer(1, 32_767), None,
-        "`min.insync.replicas` of `__transaction_state`. Kafka: 2.", default_text="that of other topics",
+        "`min.insync.replicas` of `__transaction_state`. Kafka's default is 2.", default_text="that of other topics",
     )
     topic_segment_bytes: int = setting(
         "transaction.state.log.segment.bytes", Integer(1024, MAX_INT32), 2**20,
-        "Segment size of `__transaction_state`. A new coordinator reads all that is not compacted. Kafka: 100 MiB.",
+        "Segment size of `__transaction_state` (Kafka's default is 100 MiB). Small segments are compacted sooner, so a "
+        "new coordinator has less to read.",
     )
 
 
@@ -157,7 +160,8 @@ class FetchingSettings:
     )
     answer_timeout_ms: int = setting(
         "replica.socket.timeout.ms", Integer(1000, 3_600_000), 30_000,
-        "Close the connection to a leader that does not answer for this long. An unreachable one is noticed after 3 s.",
+        "Close the connection to a leader that does not answer for this long. An unreachable leader is noticed after "
+        "3 s.",
     )
 
 
@@ -167,19 +171,19 @@ class QuotaSettings:
 
     windows: int = setting(
         "quota.window.num", Integer(1, 10_000), 11,
-        "Over how many windows the rate of a client is measured for its quotas.",
+        "The number of time windows over which a client's rate is measured for its quotas.",
     )
     window_s: int = setting(
         "quota.window.size.seconds", Integer(1, 86_400), 1,
-        "Length of one of these windows.",
+        "The length of each window of `quota.window.num`.",
     )
     controller_windows: int = setting(
         "controller.quota.window.num", Integer(1, 10_000), 11,
-        "Over how many windows `controller_mutation_rate` may be used at once.",
+        "The number of time windows whose allowance of `controller_mutation_rate` a client may use up at once.",
     )
     controller_window_s: int = setting(
         "controller.quota.window.size.seconds", Integer(1, 86_400), 1,
-        "Length of one of these windows.",
+        "The length of each window of `controller.quota.window.num`.",
     )
 
 

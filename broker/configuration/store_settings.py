@@ -26,16 +26,17 @@ def store_url(text: str) -> str:
 class RemoteSettings:
     url: str = setting(
         "remote.storage.url", store_url, "",
-        "The cluster's store, the same on all nodes: a folder that all share, or "
+        "The cluster's store, which must be the same on all nodes. It is a folder that all nodes share, or "
         "`s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.", default_text="none", kind="url",
     )
     stores_new_topics: bool = setting(
         "log.remote.storage.enable", boolean, default=True,
-        meaning="The value of `remote.storage.enable` for new topics that name none.",
+        meaning="The value of `remote.storage.enable` for new topics that do not set it.",
         default_text="`true` with `remote.storage.url`",
     )
     checkpoint_interval_ms: int = setting(
         "remote.checkpoint.interval.ms", Integer(100, MAX_INT32), 300_000,
-        "Interval of the checkpoints in the store: what a lost cluster loses.",
+        "How often the cluster writes a checkpoint to its store. If the whole cluster is lost, so is what was written "
+        "after the last checkpoint.",
     )
 # fmt: on
