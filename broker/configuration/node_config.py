@@ -122,7 +122,7 @@ class NodeConfig:
     )
     authorizer_class_name: str = setting(
         "authorizer.class.name", word, "",
-        "With any value, a new cluster applies ACLs from its start. The key is Kafka's.", default_text="none",
+        "If this key of Kafka has any value, a new cluster applies ACLs from its start.", default_text="none",
     )
     super_users: tuple[str, ...] = setting(
         "super.users", principals, (),
